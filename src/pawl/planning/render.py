@@ -22,6 +22,7 @@ from pawl.model.plural import counted
 from pawl.model.settings.pace import Pace
 from pawl.model.similar_findings import merge_similar
 from pawl.moves.obstacles import RESOLUTIONS
+from pawl.planning.api_stops import API_SERVER
 from pawl.rules import gate_condition, predict
 
 PHASES: dict[Phase, str] = {
@@ -77,10 +78,12 @@ def summary(plan: Plan) -> list[str]:
     ]
     if plan.restarts:
         told = ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
-        lines.append(
-            f"Restarts of static pods on each control plane, at most: {told}; of a leading "
-            "controller one more."
-        )
+        lines.append(f"Restarts of static pods on each control plane, at most: {told}.")
+        if plan.restarts.get(API_SERVER):
+            lines.append(  # measured: docs/kubeadm.md
+                "A leading controller restarts whenever the API server beside it does; then none "
+                "leads for about 20 s."
+            )
     written: dict[str, list[str]] = {}
     for host, more in sorted(plan.graceful_stops.items()):
         written.setdefault(str(more), []).append(host)
