@@ -222,7 +222,8 @@ async def rolled_back() -> Files:
     told = await lines(cluster, plan, kill="control-plane/1.37.0/swap/cp-3 start")
     back = plan_back(plan, view_of(cluster.journal, RUN), cluster.state(), cluster.config)
     told += await lines(cluster, back, "run-back")
-    return {**plan_files(back, "rollback"), "run.txt": told}
+    proof = report(cluster, back, "run-back")
+    return {**plan_files(back, "rollback"), "run.txt": told, "report.md": proof}
 
 
 # -- upgrades that are refused ---------------------------------------------------------------------

@@ -192,7 +192,7 @@ def build(plan: Plan, events: Sequence[AnyEvent], measured: Measured | None) -> 
         outcome=outcome,
         outcome_why=why,
         resumed=sum(isinstance(e, RunStarted) and e.resumed for e in events),
-        verdict=judged(outcome, _opening(outcome, why), figures, measured, failed),
+        verdict=judged(outcome, _opening(plan, outcome, why), figures, measured, failed),
         figures=figures,
         phases=_phases(plan, steps),
         steps=steps,
@@ -366,10 +366,10 @@ def _in_order(plan: Plan, steps: Sequence[StepRow]) -> list[tuple[float, actions
     return sorted(landed, key=lambda pair: pair[0])
 
 
-def _opening(outcome: Outcome, why: str) -> str:
+def _opening(plan: Plan, outcome: Outcome, why: str) -> str:
     match outcome:
         case "done":
-            return "The upgrade landed."
+            return "The way back was taken." if plan.goes_back else "The upgrade landed."
         case "waiting":
             return f"The run is not over ({why.rstrip('.') or 'paused'}). So far:"
         case "not finished":
