@@ -17,7 +17,10 @@ from support_hostile import TEXTS, changes_only
 from test_shown import STEERS
 
 from conformance.support_kube import fake_api
+from pawl.app.watched import open_watched
+from pawl.cli.commands.report import write
 from pawl.cli.main import main
+from pawl.report.command import Ran, report_of
 from support_pki import Authority
 
 COMMANDS = (
@@ -41,6 +44,8 @@ KNOWN = re.compile(
     r"/version|/readyz|/metrics|/apis?(/[^/%]+){0,2}(/namespaces/[^/]+)?(/[a-z]+(/[^/]+)?)?"
 )
 """Lists, and objects by name: no part of one, such as a pod's proxy."""
+SENT = {kind: text for kind, text in TEXTS.items() if kind != "lone surrogate"}
+"""What an API server may send."""
 FINE = (0, 1, 2, 3)
 """4 is an error: a traceback, or one tenant's field that keeps a whole cluster from being read."""
 
@@ -55,7 +60,7 @@ def settings(directory: Path, port: int, closed: int) -> Path:
     login.write_bytes(asyncssh.generate_private_key("ssh-ed25519").export_private_key())
     public = asyncssh.read_private_key(login).export_public_key()
     (directory / "known_hosts").write_bytes(b"other " + public)
-    for secret in (key, login, directory / "kubeconfig"):
+    for secret in (key, login):
         secret.chmod(0o600)
     told = {
         "cluster": "t",
@@ -88,6 +93,7 @@ async def asked(
     async with fake_api(directory, cluster, user=user) as (api, kubeconfig):
         with socket.socket() as closed, changes_only(directory):
             closed.bind(("127.0.0.1", 0))
+            kubeconfig.chmod(0o600)
             where = "--kubeconfig", str(kubeconfig)
             if command in WITH_SETTINGS:
                 where = "--config", str(settings(directory, api.port, closed.getsockname()[1]))
@@ -112,10 +118,49 @@ def test_a_tenants_text_is_read_shown_and_nothing_else(
     said = capsys.readouterr()
     assert code in FINE, said.err[-3000:]
     assert not STEERS.search(said.out + said.err)
-    if command[0] == "workloads" and kind != "lone surrogate":  # which no API server sends
+    if command[0] == "workloads" and kind in SENT:
         assert "tenant/" in said.out, "the tenant's objects were not read"
     strange = [p for p in paths if not KNOWN.fullmatch(p) or "%2F" in p or "%25" in p]
     assert strange == [], "it asks for what a tenant named, as an administrator"
+
+
+@pytest.mark.parametrize("text", SENT.values(), ids=SENT)
+def test_init_gets_past_an_address_that_a_node_has_made_up(
+    text: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    login = asyncssh.generate_private_key("ssh-ed25519")
+    (tmp_path / "id").write_bytes(login.export_private_key())
+    (tmp_path / "id").chmod(0o600)
+    (tmp_path / "known_hosts").write_bytes(b"other " + login.export_public_key())
+    with contextlib.chdir(tmp_path), socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        ssh = ("--ssh-key", "id", "--known-hosts", "known_hosts")
+        command = ("init", *ssh, "--ssh-port", str(closed.getsockname()[1]))
+        asyncio.run(asked(tmp_path, Hostile(text), command))
+    said = capsys.readouterr()
+    assert "no host runs kube-apiserver" in said.err
+    assert "a bug in pawl" not in said.err
+    assert not STEERS.search(said.out + said.err)
+
+
+@pytest.mark.parametrize("text", SENT.values(), ids=SENT)
+@pytest.mark.anyio
+async def test_the_report_of_another_tools_upgrade_obeys_no_text(text: str, tmp_path: Path) -> None:
+    """Between two readings, each field of a node changes from the text to a longer one."""
+    states = []
+    for at, said in enumerate((text, f"{text}2")):
+        (place := tmp_path / str(at)).mkdir()
+        async with (
+            fake_api(place, Hostile(said)) as (_, kubeconfig),
+            open_watched(None, kubeconfig, place) as watched,
+        ):
+            states.append(await watched.observer.observe())
+    assert all(s.nodes for s in states)
+    ran = Ran(words=("true",), start=0.0, end=1.0, until=states[-1].taken_at, code=0, by="ada")
+    write(report_of("r", ran, states, None), tmp_path / "report")
+    for file in (tmp_path / "report").iterdir():
+        assert not STEERS.search(file.read_text()), file.name
+        assert file.suffix == ".json" or "<script>alert" not in file.read_text()
 
 
 @pytest.mark.parametrize("command", COMMANDS[::2], ids=" ".join)

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
+_HOST = re.compile(r"[\w:][\w.:%-]{0,252}", re.ASCII)
+
+
+def is_host(text: str) -> bool:
+    """Return whether this has the letters of a host's name or IP address alone, and so means
+    nothing else to a shell or as a flag."""
+    return bool(_HOST.fullmatch(text))
 
 
 def is_ip(text: str) -> bool:

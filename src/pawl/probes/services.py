@@ -16,6 +16,7 @@ from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
 
+from pawl.model.endpoints import is_host, is_ip
 from pawl.model.settings.probes import ServiceProbe
 from pawl.probes.apiclient import ApiClient
 from pawl.probes.http1 import Http1Connection
@@ -60,8 +61,9 @@ def eligible(node: dict[str, Any]) -> str:
     if conditions.get("Ready") != "True":
         return ""
     for address in status.get("addresses", []):
-        if address.get("type") == "InternalIP":
-            return str(address.get("address", ""))
+        told = str(address.get("address"))  # by its kubelet; the API takes any text
+        if address.get("type") == "InternalIP" and is_ip(told) and is_host(told):
+            return told
     return ""
 
 

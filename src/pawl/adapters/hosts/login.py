@@ -16,6 +16,7 @@ import asyncssh
 from msgspec.structs import replace
 
 from pawl.adapters.deadlines import cause
+from pawl.model.endpoints import is_host
 from pawl.model.errors import Unreachable
 from pawl.model.settings.access import SshConfig
 from pawl.model.settings.openssh import next_keys
@@ -98,8 +99,10 @@ async def log_in(
     """Return a new connection to `address`, by way of another where one is given. `seconds` is the
     deadline: some hosts ask a directory or DNS for each login.
 
-    Raises `NotTrusted`, or what asyncssh and the network say.
+    Raises `NotTrusted`, `Unreachable`, or what asyncssh and the network say.
     """
+    if not is_host(address):  # `ssh.config` may put it into a command: ProxyCommand, Match exec
+        raise Unreachable(f"{name} is not asked: {address!r} is no host's name or IP address")
     client = _Client(ssh.key)
     known = _known_hosts(Path(ssh.known_hosts))
     try:

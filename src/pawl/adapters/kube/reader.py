@@ -265,21 +265,33 @@ def _owner(pod: PlacedPod) -> tuple[str, str]:
     return (sys.intern(kind), sys.intern(name))
 
 
-def _nodes(
-    nodes: Iterable[NodePart], held: Mapping[str, int], hosts: Sequence[HostConfig]
-) -> tuple[Node, ...]:
+def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str, str]:
+    """Return node -> its host: by the node's name, else by its address.
+
+    A kubelet may report any address, so that counts only for a host that no other node claims:
+    its kubelet would be restarted for the drain of another machine.
+    """
     by_name = {h.node_name: h.name for h in hosts}
     by_address = {h.address: h.name for h in hosts}
 
-    def host(node: NodePart) -> str:
+    def claimed(node: NodePart) -> str:
         addresses = (a.address for a in node.status.addresses or ())
         found = (by_address[a] for a in addresses if a in by_address)
         return by_name.get(node.metadata.name) or next(found, "")
 
+    claims = {n.metadata.name: claimed(n) for n in nodes}
+    times = Counter(claims.values())
+    return {n: host if n in by_name or times[host] == 1 else "" for n, host in claims.items()}
+
+
+def _nodes(
+    nodes: Sequence[NodePart], held: Mapping[str, int], hosts: Sequence[HostConfig]
+) -> tuple[Node, ...]:
+    host = hosts_of(nodes, hosts)
     return tuple(
         Node(
             name=n.metadata.name,
-            host=host(n),
+            host=host[n.metadata.name],
             kubelet=reported(n.status.node_info.kubelet),
             runtime=n.status.node_info.runtime,
             kernel=n.status.node_info.kernel,

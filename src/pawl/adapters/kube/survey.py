@@ -7,7 +7,7 @@ import yaml
 from pawl.adapters.kube.apiserver import announced
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.port import ApiKube
-from pawl.model.endpoints import with_port
+from pawl.model.endpoints import is_host, with_port
 from pawl.model.facts.survey import ApiSeen, NodeSeen
 from pawl.workloads.facts import CONTROL_PLANE
 from pawl.workloads.objects import NodePart
@@ -34,7 +34,8 @@ def common_endpoint(kubeadm: str) -> str:
 
 
 def _node(node: NodePart) -> NodeSeen:
-    by_type = {a.type: a.address for a in reversed(node.status.addresses or ())}
+    told = reversed(node.status.addresses or ())  # by its kubelet; the API takes any text
+    by_type = {a.type: a.address for a in told if is_host(a.address)}
     labels, annotations = node.metadata.labels or {}, node.metadata.annotations or {}
     return NodeSeen(
         name=node.metadata.name,

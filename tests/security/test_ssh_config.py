@@ -1,13 +1,15 @@
-"""A host gets nothing with which it could log in elsewhere."""
+"""Whatever the user's configuration of OpenSSH says, a host gets nothing by it."""
 
 from __future__ import annotations
 
+from contextlib import chdir, suppress
 from pathlib import Path
 
 import asyncssh
 import pytest
 
 from pawl.adapters.hosts.login import log_in
+from pawl.model.errors import Unreachable
 from pawl.model.settings.access import SshConfig
 
 
@@ -42,3 +44,30 @@ async def test_no_agent_is_forwarded_whatever_the_users_configuration_says(tmp_p
     async with server, await log_in(ssh, "w-1", "127.0.0.1") as connection:
         await connection.run("true")
     assert lent == [None]
+
+
+@pytest.mark.anyio
+@pytest.mark.parametrize(
+    "line", ['ProxyCommand sh -c "echo %h >seen"', 'Match exec "echo %h >seen"']
+)
+@pytest.mark.parametrize(
+    ("address", "files"),
+    [
+        ("w_1.example", {"seen"}),
+        ("fd00::1", {"seen"}),
+        ("$(touch${IFS}ran)", set()),
+        ("a;>ran", set()),
+        ("fd00::1%`>ran`", set()),
+        ("-oProxyCommand=x", set()),
+    ],
+)
+async def test_an_address_is_no_command(
+    address: str, files: set[str], line: str, tmp_path: Path
+) -> None:
+    """Each kubelet says itself which address its node has, and the API takes any text. AWS's recipe
+    for Session Manager has the address in a command for `sh -c`."""
+    (tmp_path / "config").write_text(f"{line}\nHost *\nProxyCommand true\n")
+    ssh = SshConfig(known_hosts=str(tmp_path / "known"), config=str(tmp_path / "config"))
+    with chdir(tmp_path), suppress(Unreachable, OSError, asyncssh.Error):
+        await log_in(ssh, "w-1", address, seconds=60.0)
+    assert {file.name for file in tmp_path.iterdir()} == {"config", *files}

@@ -1,0 +1,89 @@
+"""What a host says of itself, over SSH or by its kubelet, reaches no further than that host."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+import pytest
+import yaml
+from support_hostile import TEXTS, soon
+from test_shown import STEERS
+
+from pawl.adapters.config.draft import text_of
+from pawl.adapters.kube.reader import hosts_of
+from pawl.app.discovery.draft import draft
+from pawl.model.errors import PawlError
+from pawl.model.facts.survey import Survey
+from pawl.model.settings.machines import HostConfig
+from pawl.probes.services import eligible
+from pawl.workloads.objects import NodePart
+from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout
+
+SEEN = {"kubeadm": cluster(STACKED, BALANCER), "kubespray": kubespray(), "units": own_layout()}
+LIARS = ("10.0.0.10", "10.0.0.11", "10.0.0.21")
+"""The load balancer, a control plane, a worker."""
+
+
+def with_text(data: Any, text: str) -> Iterator[Any]:
+    """Yield the data once for each of its strings, with the text there or as that flag's value."""
+    if isinstance(data, str):
+        name, equals, _ = data.partition("=")
+        yield f"{name}={text}" if equals else text
+    elif isinstance(data, dict):
+        for key, value in data.items():
+            yield from ({**data, key: other} for other in with_text(value, text))
+    elif isinstance(data, list | tuple):
+        for at, value in enumerate(data):
+            yield from ([*data[:at], other, *data[at + 1 :]] for other in with_text(value, text))
+
+
+@pytest.mark.parametrize("layout", SEEN)
+@pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
+def test_init_writes_a_text_as_a_value_or_a_comment(text: str, layout: str) -> None:
+    honest = msgspec.to_builtins(SEEN[layout])
+    drafts = {}
+    for address in honest["hosts"].keys() & LIARS:
+        for said in with_text(honest["hosts"][address], text):
+            seen = msgspec.convert({**honest, "hosts": {**honest["hosts"], address: said}}, Survey)
+            with soon(), suppress(PawlError):
+                made = draft(seen)
+                drafts[repr(made)] = made
+    assert drafts
+    for made in drafts.values():
+        written = text_of(made.config, made.notes)
+        assert yaml.safe_load(written) == made.config
+        assert not STEERS.search(written)
+
+
+def node(name: str, address: str) -> dict[str, Any]:
+    status = {
+        "conditions": [{"type": "Ready", "status": "True"}],
+        "addresses": [{"type": "InternalIP", "address": address}],
+    }
+    return {"metadata": {"name": name}, "status": status}
+
+
+@pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
+def test_the_prober_asks_a_node_at_an_ip_address_alone(text: str) -> None:
+    assert eligible(node("w-1", "10.0.0.21")) == "10.0.0.21"
+    assert eligible(node("w-1", text)) == eligible(node("w-1", f"fe80::1%\0{text}")) == ""
+
+
+@pytest.mark.parametrize(
+    ("told", "found"),
+    [
+        ({"a": "10.0.0.1", "b": "10.0.0.2"}, {"a": "w-1", "b": "w-2"}),
+        ({"w-1": "10.0.0.2", "b": "10.0.0.2"}, {"w-1": "w-1", "b": "w-2"}),
+        ({"w-1": "10.0.0.1", "b": "10.0.0.1"}, {"w-1": "w-1", "b": ""}),
+        ({"a": "10.0.0.1", "b": "10.0.0.1"}, {"a": "", "b": ""}),
+    ],
+)
+def test_a_node_does_not_get_the_host_of_another_by_its_address(
+    told: dict[str, str], found: dict[str, str]
+) -> None:
+    hosts = [HostConfig(name=f"w-{n}", address=f"10.0.0.{n}", roles=("worker",)) for n in (1, 2)]
+    nodes = msgspec.convert([node(*each) for each in told.items()], list[NodePart])
+    assert hosts_of(nodes, hosts) == found
