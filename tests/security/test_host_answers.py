@@ -7,12 +7,12 @@ import contextlib
 from collections.abc import Callable
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from support_hostile import texts
 
 from pawl.adapters.balancer import runtime
-from pawl.adapters.hosts import inuse, reader
+from pawl.adapters.hosts import inuse, reader, survey
 from pawl.model.errors import PawlError
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.machines import HostConfig
@@ -24,6 +24,7 @@ KEYS = (
     *("clock", "machine-id", "boot-id", "kernel", "cgroup", "epoch", "disk", "certificate"),
     *("etcd-data", "staged", "flags", "current", "unit", "end", "file", "process", "variable"),
     *("hostname", "runtime", "selinux", "unread", "got", "member", "hits", "missing"),
+    *("address", "program", "pod", "haproxy"),
 )
 
 
@@ -60,6 +61,7 @@ def balancer(out: str) -> None:
 READ: dict[str, Callable[[str], object]] = {
     "facts": lambda out: reader.parse(HOST, out, LayoutConfig(), 0.0, 1.0),
     "in use": in_use,
+    "survey": survey.parse,
     "balancer": balancer,
     "connections": lambda out: conntrack.parse(out, "w-1"),
     "sockets": lambda out: conntrack.sockets(out, "w-1"),
@@ -68,6 +70,8 @@ READ: dict[str, Callable[[str], object]] = {
 
 @pytest.mark.parametrize("what", READ)
 @given(out=answers)
+@example(out="pod\tetcd\tx")
+@example(out=f"pod\tetcd\t{encoded('- ' * 200_000)}")
 def test_an_answer_of_a_host_ends_in_no_traceback(what: str, out: str) -> None:
     with contextlib.suppress(PawlError):
         READ[what](out)

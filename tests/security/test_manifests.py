@@ -14,10 +14,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from support_hostile import TEXTS, texts
 
+from pawl.adapters import yaml_file
 from pawl.compat.adapters.manifests.linting import Linter
 from pawl.compat.adapters.manifests.workload_files import read_workloads
 from pawl.compat.knowledge.store import shipped
 from pawl.compat.lint.judge import Judge
+from pawl.model.errors import ConfigError
 from pawl.moves.planner import plan
 from pawl.moves.scenario import replace_all
 from pawl.moves.scheduler.assumed_pods import with_assumed_pods
@@ -189,3 +191,10 @@ def test_a_patch_that_is_no_file_is_not_read(place: str, tmp_path: Path) -> None
     linter.named(str(tmp_path))
     linter.fix()
     assert linter.findings[0].fixed
+
+
+def test_a_file_of_pawls_own_formats_that_is_nested_without_end(tmp_path: Path) -> None:
+    """Whoever opens a pull request writes the waivers that `pawl lint` reads."""
+    (tmp_path / "waivers.yaml").write_text("- " * 200_000)
+    with pytest.raises(ConfigError, match="nested too deeply"):
+        yaml_file.read(tmp_path / "waivers.yaml")

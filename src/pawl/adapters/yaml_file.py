@@ -11,17 +11,32 @@ import yaml
 from pawl.model.errors import ConfigError
 
 _TIMESTAMP = "tag:yaml.org,2002:timestamp"
+DEEPEST = 200
+"""Levels of a document. A pod's manifest has about ten."""
 
 
 def read(path: Path, *, tags: bool = False) -> Any:
     """Return the document of a file; raise ConfigError with the file and the line. With `tags`, a
     value with a tag of its program (`!vault`) is "", and not a mistake."""
     try:
-        return yaml.load(path.read_bytes(), Loader=_Tagged if tags else _Loader)
+        data = path.read_bytes()
+        demand_shallow(data)
+        return yaml.load(data, Loader=_Tagged if tags else _Loader)
     except OSError as error:
         raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
     except (yaml.YAMLError, RecursionError) as error:
         raise ConfigError(str(path), [f"is not YAML: {_told(error)}"]) from error
+
+
+def demand_shallow(text: str | bytes) -> None:
+    """Raise `yaml.YAMLError` where a text is nested deeper than `DEEPEST`: PyYAML's reader in C
+    calls itself for each level, until the process ends with a segmentation fault."""
+    depth = 0
+    for event in yaml.parse(text, Loader=_Loader):
+        depth += isinstance(event, yaml.CollectionStartEvent)
+        depth -= isinstance(event, yaml.CollectionEndEvent)
+        if depth > DEEPEST:
+            raise yaml.YAMLError("nested too deeply")
 
 
 def no_text(error: yaml.reader.ReaderError) -> str:

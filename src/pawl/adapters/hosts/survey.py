@@ -15,7 +15,7 @@ from pawl.model.facts.flags import normal
 from pawl.model.facts.survey import HostSeen, ProgramSeen
 
 SCRIPT = resources.files("pawl.adapters.hosts").joinpath("survey.sh").read_text()
-_START = re.compile(r"^ExecStart=\{.* argv\[\]=(.*?) ; ", re.MULTILINE)
+_START = re.compile(r"^ExecStart=\{[^;\n]*; argv\[\]=(.*?) ; ", re.MULTILINE)
 _FILE = re.compile(r"^EnvironmentFiles?=(.*?) \(ignore_errors=\w+\)$", re.MULTILINE)
 """An older systemd (RHEL 7, Ubuntu 18.04) prints it without the s."""
 
@@ -32,7 +32,7 @@ async def survey(
 
 
 def parse(out: str) -> HostSeen:
-    """Return the script's lines as facts."""
+    """Return the script's lines as facts. Raises `Unreachable` where they are none."""
     single: dict[str, str] = {}
     addresses: list[str] = []
     programs: dict[tuple[str, str], ProgramSeen] = {}
@@ -84,7 +84,10 @@ def parse(out: str) -> HostSeen:
 
 
 def _text(data: str) -> str:
-    return base64.b64decode(data).decode("utf-8", "replace")
+    try:
+        return base64.b64decode(data).decode("utf-8", "replace")
+    except ValueError as error:
+        raise Unreachable(f"its answer makes no sense: {error}") from error
 
 
 def _flags(manifest: str, component: str) -> tuple[str, ...]:

@@ -13,6 +13,7 @@ from typing import cast
 
 import yaml
 
+from pawl.adapters.yaml_file import demand_shallow
 from pawl.model.errors import StepFailed
 from pawl.model.facts.flags import name_of, normal
 from pawl.model.facts.images import image_of, version_of
@@ -121,6 +122,7 @@ class Manifest:
 
     def _find(self) -> tuple[yaml.MappingNode, yaml.ScalarNode, yaml.SequenceNode]:
         try:
+            demand_shallow(self.text)
             root = yaml.compose(self.text, _LOADER)
         except yaml.YAMLError as error:
             raise self._unusual("it is no YAML") from error

@@ -121,7 +121,11 @@ async def _pull(reader: asyncssh.SSHClientProcess[bytes], pid: str) -> gobuild.B
         if not said.startswith(b"+"):
             raise PermissionError(pid)
         try:
-            wanted = reading.send(base64.b64decode(said[1:]))
+            data = base64.b64decode(said[1:])
+        except ValueError as error:
+            raise Unreachable(f"its answer makes no sense: {error}") from error
+        try:
+            wanted = reading.send(data)
         except StopIteration as done:
             info: gobuild.BuildInfo = done.value
             return info
