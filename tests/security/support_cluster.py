@@ -14,6 +14,8 @@ from typing import Any
 from conformance.support_kube import Answer, Asked
 
 NAMESPACE = "tenant"
+_NEVER = {"lastTransitionTime": "0000-01-01T00:00:00Z"}
+"""Go has a year 0, and Python none."""
 
 
 def _meta(name: str, text: str, **more: object) -> dict[str, Any]:
@@ -77,7 +79,7 @@ def objects(text: str) -> dict[str, list[dict[str, Any]]]:
         "metadata": _meta("worker-1", text),
         "spec": {"taints": [{"key": "k", "value": text, "effect": "NoSchedule"}]},
         "status": {
-            "conditions": [{"type": "Ready", "status": "True", "message": text}],
+            "conditions": [{"type": "Ready", "status": "True", "message": text, **_NEVER}],
             "nodeInfo": {
                 "kubeletVersion": "v1.36.0",
                 "kernelVersion": text,
@@ -94,6 +96,7 @@ def objects(text: str) -> dict[str, list[dict[str, Any]]]:
                 "spec": _spec(text),
                 "status": {
                     "phase": "Pending",
+                    "startTime": _NEVER["lastTransitionTime"],
                     "conditions": [condition],
                     "containerStatuses": [{"state": {"waiting": {"reason": text}}}],
                 },

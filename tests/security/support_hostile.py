@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
 from hypothesis import strategies as st
 
 TEXTS: dict[str, str] = {
@@ -65,7 +66,7 @@ def soon(seconds: float = 2.0) -> Iterator[None]:
     Lease. Regular expressions that try each way take minutes, or for ever."""
 
     def late(*_: object) -> None:
-        raise AssertionError(f"not done after {seconds:g} s of a processor's time")
+        pytest.fail(f"not done after {seconds:g} s of a processor's time")  # no `except` takes it
 
     before = signal.signal(signal.SIGPROF, late)
     signal.setitimer(signal.ITIMER_PROF, seconds)

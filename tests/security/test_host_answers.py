@@ -5,15 +5,17 @@ from __future__ import annotations
 import base64
 import contextlib
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
-from support_hostile import texts
+from support_hostile import TEXTS, soon, texts
 
 from pawl.adapters.balancer import runtime
-from pawl.adapters.hosts import inuse, reader, survey
-from pawl.model.errors import PawlError
+from pawl.adapters.hosts import Ran, inuse, reader, survey
+from pawl.adapters.hosts.connections_seen import read_connections
+from pawl.model.errors import PawlError, Unreachable
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.machines import HostConfig
 from pawl.workloads import conntrack
@@ -75,3 +77,37 @@ READ: dict[str, Callable[[str], object]] = {
 def test_an_answer_of_a_host_ends_in_no_traceback(what: str, out: str) -> None:
     with contextlib.suppress(PawlError):
         READ[what](out)
+
+
+class Says:
+    """Connections to a host that answers each command with the same."""
+
+    def __init__(self, out: str) -> None:
+        self._ran = Ran(code=0, out=f"{out}\nend\n", err="\x01" * 10_000_000)
+
+    async def run(self, *_: object, **__: object) -> Ran:
+        return self._ran
+
+    async def run_timed(self, *_: object, **__: object) -> tuple[Ran, float, float]:
+        return self._ran, 0.0, 1.0
+
+
+UNIT = f'[Service]\nEnvironment="A={"-a " * 9000}"\nExecStart=kubelet {"$A " * 9000}\n'
+NONSENSE = {
+    "no base64": "containers\té",
+    "deep JSON": f"containers\t{encoded(TEXTS['deep JSON'] * 10)}",
+    "one long word": f"flags\tkubelet\tFLAGS={'a' * 3_000_000}",
+    "variables that multiply": f"file\tfragment\tkubelet\t/k.service\t{encoded(UNIT)}",
+    "no address": "sockets\nsl\n0: z:z z:z 01",
+}
+
+
+@pytest.mark.parametrize("out", NONSENSE.values(), ids=NONSENSE)
+@pytest.mark.anyio
+async def test_what_makes_no_sense_leaves_one_host_unread_at_once(out: str) -> None:
+    with soon():
+        host: Any = Says(out)
+        with contextlib.suppress(Unreachable):
+            await reader.HostReader(host, LayoutConfig(), "/none", 10.0).read(HOST)
+        await inuse.UseReader(host, LayoutConfig(), 10.0).read([HOST])
+        await read_connections(host, [("w-1", "w-1")], 10.0)

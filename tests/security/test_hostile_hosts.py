@@ -9,21 +9,24 @@ from typing import Any
 import msgspec
 import pytest
 import yaml
+from msgspec.structs import replace
 from support_hostile import TEXTS, soon
 from test_shown import STEERS
 
 from pawl.adapters.config.draft import text_of
 from pawl.adapters.kube.reader import hosts_of
 from pawl.app.discovery.draft import draft
-from pawl.model.errors import PawlError
-from pawl.model.facts.survey import Survey
+from pawl.model.errors import PawlError, Refused
+from pawl.model.facts.survey import NodeSeen, Survey
 from pawl.model.settings.machines import HostConfig
 from pawl.probes.services import eligible
+from pawl.workloads.facts import CONTROL_PLANE
 from pawl.workloads.objects import NodePart
-from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout
+from unit.test_discover import BALANCER, STACKED, cluster, kubespray, own_layout, pod
 
 SEEN = {"kubeadm": cluster(STACKED, BALANCER), "kubespray": kubespray(), "units": own_layout()}
-LIARS = ("10.0.0.10", "10.0.0.11", "10.0.0.21")
+WORKER = "10.0.0.21"
+LIARS = ("10.0.0.10", "10.0.0.11", WORKER)
 """The load balancer, a control plane, a worker."""
 
 
@@ -58,12 +61,36 @@ def test_init_writes_a_text_as_a_value_or_a_comment(text: str, layout: str) -> N
         assert not STEERS.search(written)
 
 
+def lying(seen: Survey, **fields: Any) -> Survey:
+    """Return the survey in which the worker says this of itself."""
+    return replace(seen, hosts=seen.hosts | {WORKER: replace(seen.hosts[WORKER], **fields)})
+
+
+def test_a_worker_chooses_no_setting_of_other_hosts() -> None:
+    assert draft(lying(SEEN["kubeadm"], rpm=True)).config == draft(SEEN["kubeadm"]).config
+    with pytest.raises(Refused, match="kubelet on w-1"):
+        draft(lying(SEEN["units"], programs=(pod("kubelet"),), manifests="/etc/evil"))
+
+
+@pytest.mark.parametrize("address", ["10.0.0.11", "10.0.0.31"])
+def test_init_takes_no_other_machine_for_that_of_a_worker(address: str) -> None:
+    seen = SEEN["units"]
+    liar = replace(seen.api, nodes=(NodeSeen(name="w-1", address=address),))
+    with pytest.raises(Refused, match=r"node w-1 reports the address of (cp|etcd)-1"):
+        draft(replace(seen, api=liar))
+
+
+def test_init_names_a_worker_whose_machine_is_called_otherwise() -> None:
+    assert "w-1 is shop-7" in draft(lying(SEEN["kubeadm"], name="shop-7")).notes[0]
+
+
 def node(name: str, address: str) -> dict[str, Any]:
     status = {
         "conditions": [{"type": "Ready", "status": "True"}],
         "addresses": [{"type": "InternalIP", "address": address}],
     }
-    return {"metadata": {"name": name}, "status": status}
+    labels = {CONTROL_PLANE[0]: ""} if name == "labelled" else {}
+    return {"metadata": {"name": name, "labels": labels}, "status": status}
 
 
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
@@ -79,11 +106,17 @@ def test_the_prober_asks_a_node_at_an_ip_address_alone(text: str) -> None:
         ({"w-1": "10.0.0.2", "b": "10.0.0.2"}, {"w-1": "w-1", "b": "w-2"}),
         ({"w-1": "10.0.0.1", "b": "10.0.0.1"}, {"w-1": "w-1", "b": ""}),
         ({"a": "10.0.0.1", "b": "10.0.0.1"}, {"a": "", "b": ""}),
+        ({"a": "10.0.0.3", "b": "10.0.0.4"}, {"a": "", "b": ""}),
+        ({"labelled": "10.0.0.4"}, {"labelled": "cp"}),
     ],
 )
 def test_a_node_does_not_get_the_host_of_another_by_its_address(
     told: dict[str, str], found: dict[str, str]
 ) -> None:
     hosts = [HostConfig(name=f"w-{n}", address=f"10.0.0.{n}", roles=("worker",)) for n in (1, 2)]
+    hosts += [
+        HostConfig(name="etcd", address="10.0.0.3", roles=("etcd",)),
+        HostConfig(name="cp", address="10.0.0.4", roles=("control-plane",)),
+    ]
     nodes = msgspec.convert([node(*each) for each in told.items()], list[NodePart])
     assert hosts_of(nodes, hosts) == found

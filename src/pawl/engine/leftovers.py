@@ -25,6 +25,7 @@ from pawl.model.facts import stacked
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 from pawl.model.settings.layout import COMPONENTS
+from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.rules.run_view import RunView
 from pawl.steps import api_server, etcd_health
 
@@ -45,8 +46,9 @@ class Out(NamedTuple):
 class Leftovers:
     """What other processes have left, as the hosts have told `guard`, for a run of `plan`."""
 
-    def __init__(self, guard: Guard, plan: Plan) -> None:
+    def __init__(self, guard: Guard, plan: Plan, balancer: LoadBalancerConfig | None) -> None:
         self._guard = guard
+        self._balancer_host = balancer.host if balancer else ""
         self._plan = plan
         self._tried: set[Out] = set()
 
@@ -99,7 +101,8 @@ class Leftovers:
                 by = "this run" if ours else "another pawl"
                 if it.what == "stopped" and it.name in COMPONENTS:
                     told[host, it.name] = Out(host, it.name, it.version, by)
-                elif it.what == "drained" and (at := servers.get(it.name)):
+                at = servers.get(it.name) if it.what == "drained" else None
+                if at and host in (at, self._balancer_host):  # no other host may say so
                     drained = Out(at, api_server.COMPONENT, "", by)
                     told.setdefault((at, api_server.COMPONENT), drained)
         return sorted(told.values(), key=order)

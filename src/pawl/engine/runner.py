@@ -12,6 +12,7 @@ that was begun is begun again, and finds its work done or half done.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
@@ -30,7 +31,7 @@ from pawl.engine.run_journal import Narrator, RunJournal
 from pawl.engine.step_runner import LEFT, StepRunner
 from pawl.engine.tools import Tools
 from pawl.engine.watchers import Watchers
-from pawl.model.errors import JournalLost, Refused
+from pawl.model.errors import JournalLost, PawlError, Refused
 from pawl.model.events import RunEnded, RunStarted, StepDone, Waiting
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
@@ -87,7 +88,7 @@ class Runner:
         self._record = RunJournal(
             tools.journal, tools.clock, self._guard, run, narrator or Narrator()
         )
-        self._leftovers = Leftovers(self._guard, plan)
+        self._leftovers = Leftovers(self._guard, plan, tools.config.load_balancer)
         self._live = Live()
         self._cluster = ClusterView(tools.observer, self._live)
         self._run = OneRun(
@@ -134,9 +135,17 @@ class Runner:
         try:
             ended = await self._with_steps(partial(self._loop, state))
         except JournalLost as lost:
-            told = await self._with_steps(self._put_back_without_journal)
+            self._record.lost = True
+            told = await self._with_steps(self._put_back)
             await self._guard.give_back()
             raise JournalLost(" ".join([str(lost), *told])) from lost
+        except PawlError:
+            raise
+        except Exception:  # a mistake in pawl, which has broken off all steps
+            with suppress(Exception):
+                await self._with_steps(self._put_back)
+                await self._guard.give_back()
+            raise
         await self._guard.give_back()
         return ended
 
@@ -152,10 +161,9 @@ class Runner:
             raise innermost(errors) from errors
         return done
 
-    async def _put_back_without_journal(self, steps: StepRunner, _: Watchers) -> list[str]:
+    async def _put_back(self, steps: StepRunner, _: Watchers) -> list[str]:
         """Start what this run has stopped, as each host has it on record; return a sentence on
         each."""
-        self._record.lost = True
         return await self._leftovers.leave_none(
             steps.context(steps.aside(LEFT), self._cluster.state)
         )

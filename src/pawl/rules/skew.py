@@ -140,14 +140,14 @@ def _node_sentences(
             found.append(
                 f"{name} of node {{node}} is {minor}, newer than the oldest API server ({oldest})."
             )
-        elif newest - minor > node_may_lag(minor):
+        elif minor.major < newest.major or newest - minor > node_may_lag(minor):
             found.append(
                 f"{name} of node {{node}} is {minor}, more than {node_may_lag(minor)} minors "
                 f"older than the newest API server ({newest})."
             )
     if kubelet is not None and proxy is not None:
         lag = node_may_lag(min(kubelet, proxy))
-        if abs(kubelet - proxy) > lag:
+        if kubelet.major != proxy.major or abs(kubelet - proxy) > lag:
             found.append(
                 f"kube-proxy ({proxy}) of node {{node}} is more than {lag} minors away from its "
                 f"kubelet ({kubelet})."

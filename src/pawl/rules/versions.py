@@ -12,7 +12,8 @@ def version_of(
     component: str, fact: EtcdMember | ApiServer | Controller | Node, state: ClusterState
 ) -> Version | None:
     """Return the version that the component reports; of a stopped one, that which a start would
-    run; None where neither is known. `fact` is the member, server, controller or node of it.
+    run; None where neither is known, or what a node says is no release of Kubernetes. `fact` is
+    the member, server, controller or node of it.
 
     Of an etcd member whose machine is being rebuilt it is the version in the machine's image."""
     if isinstance(fact, Node):
@@ -23,7 +24,11 @@ def version_of(
     text = told or state.installed(host, component).chosen
     if not text and isinstance(fact, EtcdMember) and (machine := state.machine(host)):
         text = machine.versions.get(component, "")
-    return Version.parse(text) if text else None
+    try:
+        version = Version.parse(text)
+    except ValueError:
+        return None
+    return None if isinstance(fact, Node) and version.major != 1 else version
 
 
 def apart(what: str, runs: Collection[Version], target: Version) -> str:

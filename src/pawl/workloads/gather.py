@@ -146,8 +146,8 @@ class Gatherer:
             case "Node":
                 self._nodes[item.metadata.name] = reading.node(item)
                 for c in item.status.conditions or ():
-                    if c.type == "Ready" and c.changed is not None:
-                        self._ready_since[item.metadata.name] = c.changed
+                    if c.type == "Ready" and (since := _moment(c.changed)):
+                        self._ready_since[item.metadata.name] = since
             case "CSINode":
                 self._limits[item.metadata.name] = reading.attach_limits(item)
             case "CSIDriver":
@@ -330,7 +330,7 @@ class Gatherer:
                 finalizers=meta.finalizers or (),
                 waiting=_waiting(status),
                 ready_after=_between(
-                    status.start_time, ready, self._ready_since.get(spec.node_name)
+                    _moment(status.start_time), ready, self._ready_since.get(spec.node_name)
                 ),
                 kept=next((k for k, v in KEPT if annotations.get(k) == v), ""),
             )
@@ -406,12 +406,21 @@ def _waiting(status: PodStatusPart) -> str:
     return ""
 
 
+def _moment(text: str | None) -> datetime | None:
+    """Return the time that the API tells; None where that is none."""
+    try:
+        return datetime.fromisoformat(text) if text else None
+    except ValueError:
+        return None
+
+
 def _between(
     start: datetime | None, ready: ConditionPart | None, node_since: datetime | None
 ) -> float | None:
     """Return how long a pod takes until it is Ready; None where it does not tell."""
-    if start is None or ready is None or ready.status != "True" or ready.changed is None:
+    end = _moment(ready.changed) if ready and ready.status == "True" else None
+    if start is None or end is None:
         return None
-    took = max(0.0, (ready.changed - start).total_seconds())
+    took = max(0.0, (end - start).total_seconds())
     early = node_since is not None and 0 <= (start - node_since).total_seconds() < NEW_NODE
     return min(took, BELIEVED) if early else took

@@ -104,4 +104,5 @@ def ready(conditions: Iterable[Condition] | None) -> bool:
 
 
 class ConditionPart(Condition, frozen=True, kw_only=True):
-    changed: datetime | None = field(name="lastTransitionTime", default=None)
+    changed: str | None = field(name="lastTransitionTime", default=None)
+    """As text: a kubelet may report a year that Python has not."""

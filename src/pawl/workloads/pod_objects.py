@@ -9,7 +9,6 @@ has, because a cluster has tens of thousands of them.
 from __future__ import annotations
 
 import re
-from datetime import datetime
 from typing import Any
 
 from msgspec import field
@@ -254,7 +253,7 @@ class ReadyPart(PhasePart, frozen=True, kw_only=True):
 
 class PodStatusPart(ReadyPart, frozen=True, kw_only=True):
     conditions: tuple[ConditionPart, ...] | None = None
-    start_time: datetime | None = None
+    start_time: str | None = None
     pod_ips: tuple[IpPart, ...] | None = field(name="podIPs", default=None)
     containers: tuple[ContainerStatusPart, ...] | None = field(
         name="containerStatuses", default=None

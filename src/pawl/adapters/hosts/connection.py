@@ -41,6 +41,8 @@ ODD = "\\'\n!$x"
 """What shells that are not like sh misread between quotes."""
 MOST = 256 << 20
 """Bytes of one answer. The largest, connections of a busy node, has some tens of megabytes."""
+COMPLAINTS = 1 << 16
+"""Letters of standard error that are kept: its beginning and its end."""
 
 
 Forwards = dict[tuple[str, int], int]
@@ -56,7 +58,9 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         """Its complaints go into sentences for a person; `out` is data."""
-        force_setattr(self, "err", plain(self.err))
+        err, half = self.err, COMPLAINTS // 2
+        cut = err if len(err) <= COMPLAINTS else f"{err[:half]}\n...\n{err[-half:]}"
+        force_setattr(self, "err", plain(cut))
 
     @property
     def said(self) -> str:
@@ -195,8 +199,10 @@ class Connections:
         timeout: float,
         stdin: str,
         clock: Callable[[], float],
+        most: int = MOST,
     ) -> tuple[Ran, float, float]:
-        """As `run`, with the local times before sending and at the first byte of the answer."""
+        """As `run`, with the local times before sending and at the first byte of the answer, which
+        has `most` bytes at most."""
         async with self._use(name, timeout) as connection:
             process = await self._begun(connection, argv)
             before = clock()
@@ -204,7 +210,7 @@ class Connections:
             process.stdin.write_eof()
             first = await process.stdout.readline()
             answered = clock()
-            rest, err = await _whole(name, process, self._most)
+            rest, err = await _whole(name, process, min(most, self._most))
             code = process.exit_status
             ran = Ran(code=code if code is not None else -1, out=_text(first) + rest, err=err)
             return ran, before, answered

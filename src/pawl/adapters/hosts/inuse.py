@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from importlib import resources
 
+from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.reader import components_of
 from pawl.compat.adapters.manifests.trees import Unparsable, from_yaml
@@ -60,7 +61,8 @@ class UseReader:
         async def one(host: HostConfig) -> Reading:
             async with slots:
                 try:
-                    return await self._host(host)
+                    with answer_of(host.name):
+                        return await self._host(host)
                 except Unreachable as error:
                     unread = Unread(source="configuration", why=str(error))
                     return Reading(use=HostUse(host=host.name, unread=(unread,)))
@@ -132,12 +134,10 @@ class Gathered:
     def told(self, out: str, wanted: Sequence[Wanted] = ()) -> None:
         """Take the script's lines; numbers in them stand for files of `wanted`. Raises
         Unreachable for an answer that makes no sense."""
-        try:
+        with answer_of(self._host):
             for said in out.split("\n"):
                 key, *values = said.split("\t")
                 self._line(key, values, wanted)
-        except (ValueError, LookupError) as error:
-            raise Unreachable(f"{self._host} answers what makes no sense: {error}") from error
 
     def _line(self, key: str, values: list[str], wanted: Sequence[Wanted]) -> None:
         match key, values:

@@ -148,7 +148,7 @@ def upgraded(reading: Reading, version: str) -> Reading:
 def likeness(question: Question, name: str, address: str) -> str:
     """Return a text that is equal for hosts that differ only in their name and address."""
     text = msgspec.json.encode(question).decode()
-    for own, word in ((address, "{address}"), (name, "{name}")):
+    for own, word in ((address, "\0"), (name, "\1")):  # which no JSON holds as they are
         text = re.sub(rf"(?<![\w.-]){re.escape(own)}(?![\w.-])", word, text) if own else text
     return text
 

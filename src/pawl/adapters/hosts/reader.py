@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import math
 import posixpath
@@ -16,6 +17,7 @@ import msgspec
 from cryptography import x509
 
 from pawl.adapters.hosts import hashing
+from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.runtimes import flagsfile, pods
 from pawl.model.errors import Unreachable
@@ -45,6 +47,8 @@ _STATES: dict[str, ProcessState] = {
 """By a unit's ActiveState; any other is down."""
 _OF_PODS = ("tasks", "containers", "in-use", "images")
 """What facts.sh tells of static pods; all but the first only where that may have changed."""
+MOST = 4 << 20
+"""Bytes of a host's facts. The longest, a control plane's list of images, has 1 kB for each."""
 DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers")
 
 
@@ -94,12 +98,15 @@ class HostReader:
             timeout=self._timeout,
             stdin=SCRIPT,
             clock=self._clock,
+            most=MOST,
         )
         if not ran.out.rstrip().endswith("\nend"):
             raise Unreachable(
                 f"{host.name} did not finish telling its facts (code {ran.code}): {ran.said[-300:]}"
             )
-        told = parse(host, self._with_pods(host.name, ran.out), self._layout, before, answered)
+        out = self._with_pods(host.name, ran.out)
+        with answer_of(host.name):  # in a thread: however long it takes, the Lease is renewed
+            told = await asyncio.to_thread(parse, host, out, self._layout, before, answered)
         if known is None or not brief:
             return told
         if told.boot_id != known.boot_id:

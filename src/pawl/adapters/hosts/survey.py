@@ -8,6 +8,7 @@ from importlib import resources
 
 import msgspec
 
+from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.model.errors import StepFailed, Unreachable
@@ -84,10 +85,8 @@ def parse(out: str) -> HostSeen:
 
 
 def _text(data: str) -> str:
-    try:
+    with answer_of("it"):
         return base64.b64decode(data).decode("utf-8", "replace")
-    except ValueError as error:
-        raise Unreachable(f"its answer makes no sense: {error}") from error
 
 
 def _flags(manifest: str, component: str) -> tuple[str, ...]:

@@ -29,6 +29,7 @@ from pawl.model.facts.cluster import (
 from pawl.model.settings.machines import HostConfig
 from pawl.model.version import reported
 from pawl.ports.lease import LEASES
+from pawl.workloads.facts import CONTROL_PLANE
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.objects import (
     BudgetPart,
@@ -268,15 +269,21 @@ def _owner(pod: PlacedPod) -> tuple[str, str]:
 def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str, str]:
     """Return node -> its host: by the node's name, else by its address.
 
-    A kubelet may report any address, so that counts only for a host that no other node claims:
-    its kubelet would be restarted for the drain of another machine.
+    A kubelet may report any address, and the host that it gets by it is restarted or removed for
+    it. So that counts only for a host that no other node claims and that is a worker alone; for a
+    control plane if the node has that label, which no kubelet may set.
     """
     by_name = {h.node_name: h.name for h in hosts}
-    by_address = {h.address: h.name for h in hosts}
+    by_address = {h.address: h for h in hosts}
 
     def claimed(node: NodePart) -> str:
-        addresses = (a.address for a in node.status.addresses or ())
-        found = (by_address[a] for a in addresses if a in by_address)
+        plane = any(label in (node.metadata.labels or {}) for label in CONTROL_PLANE)
+        there = (by_address.get(a.address) for a in node.status.addresses or ())
+        found = (
+            h.name
+            for h in there
+            if h and (h.roles == ("worker",) or (plane and "control-plane" in h.roles))
+        )
         return by_name.get(node.metadata.name) or next(found, "")
 
     claims = {n.metadata.name: claimed(n) for n in nodes}

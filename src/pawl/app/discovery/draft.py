@@ -15,6 +15,7 @@ from pawl.app.discovery.owners import HELPS
 from pawl.model.endpoints import host_and_port
 from pawl.model.errors import Refused
 from pawl.model.facts.survey import ProgramSeen, Survey
+from pawl.model.plural import some
 from pawl.model.settings.config import named
 from pawl.model.text import line
 
@@ -45,6 +46,14 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
         raise Refused([nobody, *HELPS])
     layout, reasons = layout_of(hosts)
     reasons = [*unclear, *reasons]
+    strange = [m for m in hosts if m.stranger]
+    reasons += [
+        f"node {m.name} reports the address of {m.stranger}, which is {' and '.join(m.roles)}. If "
+        f"that is its machine, start its kubelet with --hostname-override={m.name}, or list the "
+        "hosts yourself (--hosts)"
+        for m in strange
+        if m.roles != ("worker",)
+    ]
     host, server = servers[0]
     files = tuple(server.flag(f"--etcd-{part}file") for part in ("ca", "cert", "key"))
     if not all(files):
@@ -61,9 +70,12 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
     notes += others
     port = host_and_port(server.flag("--etcd-servers").split(",")[0])[1] or 2379
     etcd = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
-    by_rpm = [m.seen.rpm for m in hosts if m.seen and m.runs("kubelet")]
+    by_rpm = [m.seen.rpm for m in hosts if m.seen and m.runs("kubelet")]  # control planes first
     if len(set(by_rpm)) > 1:
         notes.append("some hosts have Debian and others RPM packages: pawl upgrades one kind")
+    if strange:
+        told = some([f"{m.name} is {m.stranger}" for m in strange])
+        notes.append(f"nodes are taken to be the machines at the address that they report: {told}")
     silent = [m.name for m in hosts if m.seen is None]
     if silent:
         notes.append(f"could not be looked at, and count as workers: {', '.join(silent)}")
@@ -80,7 +92,7 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
             "api": api,
             **more,
             **({"layout": layout} if layout else {}),
-            **({"artifacts": {"package_format": "rpm"}} if any(by_rpm) else {}),
+            **({"artifacts": {"package_format": "rpm"}} if any(by_rpm[:1]) else {}),
         },
         notes=tuple(map(line, notes)),
         etcd_host=host.address,

@@ -18,12 +18,14 @@ ORDER: tuple[Role, ...] = ("control-plane", "etcd", "worker")
 
 
 class Machine(msgspec.Struct, frozen=True, kw_only=True):
-    """A host of the cluster: its name in pawl.yaml, its roles, and what runs there."""
+    """A host of the cluster: its name in pawl.yaml, its roles, and what runs there. `stranger`:
+    what it calls itself, where only a kubelet's word says that it is the node of this name."""
 
     name: str
     address: str
     roles: tuple[Role, ...]
     seen: HostSeen | None
+    stranger: str = ""
 
     def runs(self, component: str) -> ProgramSeen | None:
         """Return the component as it runs there; None where it does not, or nobody could look."""
@@ -44,7 +46,10 @@ def machines(survey: Survey) -> list[Machine]:
         roles = _roles(plane, bool(called & asked)) or ("worker",)
         seen = survey.hosts.get(node.address)
         address = min(aliases & announced, default=node.address)
-        found.append(Machine(name=node.name, address=address, roles=roles, seen=seen))
+        other = seen.name if seen and not (node.control_plane or _is(seen, node.name)) else ""
+        found.append(
+            Machine(name=node.name, address=address, roles=roles, seen=seen, stranger=other)
+        )
         elsewhere = {a: seen for a, seen in elsewhere.items() if a not in aliases}
     names = {m.name for m in found}
     for address, seen in elsewhere.items():
@@ -71,6 +76,13 @@ def others(survey: Survey) -> tuple[str, ...]:
     """Return the addresses of API servers and etcd members by which no node is known."""
     known = {a for n in survey.api.nodes for a in (n.address, n.name)}
     return tuple(sorted((_announced(survey) | _asked(survey)) - known))
+
+
+def _is(seen: HostSeen, node: str) -> bool:
+    """Return whether a host, or its kubelet, calls itself as the node; clouds add a domain."""
+    kubelet = seen.of("kubelet")
+    names = (seen.name, kubelet.flag("--hostname-override") if kubelet else "")
+    return node.partition(".")[0] in (name.lower().partition(".")[0] for name in names)
 
 
 def _roles(plane: bool, member: bool) -> tuple[Role, ...]:

@@ -28,7 +28,7 @@ def layout_of(hosts: Sequence[Machine]) -> tuple[dict[str, Any], list[str]]:
         for p in m.seen.programs
         if p.component in components_of(m.roles)
     ]
-    pods = [(m, p) for m, p in seen if not p.unit]
+    pods = [(m, p) for m, p in seen if not p.unit and m.roles != ("worker",)]
     hidden = [
         f"{component} on {m.name} runs neither as a unit nor as a static pod of its own name"
         for m in hosts

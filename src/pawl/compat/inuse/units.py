@@ -8,7 +8,6 @@ space, `${NAME}` is not, and of two assignments of a variable the last one count
 from __future__ import annotations
 
 import re
-import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from pawl.compat.inuse.facts import FlagUse, Variable
@@ -58,14 +57,19 @@ class Unit:
             self._assigned[name] = (words, path)
 
     def flags(self) -> tuple[FlagUse, ...]:
-        """Return the component's flags in the order of its command line."""
+        """Return the component's flags in the order of its command line. Raises ValueError where
+        its variables make that longer than any is."""
         found: list[tuple[Token, str]] = []
+        letters = 0
         for (word, line), path in self._command:
-            if named := _VARIABLE.match(word):
-                words, where = self._assigned.get(named[1], ([], path))
-                found += [(w, where) for w in words]
-            else:
-                found.append(((word, line), path))
+            named = _VARIABLE.match(word)
+            words, at = (
+                self._assigned.get(named[1], ([], path)) if named else ([(word, line)], path)
+            )
+            letters += sum(len(w) + 1 for w, _ in words)
+            if letters > flag_rules.LONGEST:
+                raise ValueError(f"the command of {self.component} has {letters:,} letters or more")
+            found += [(w, at) for w in words]
         return flags_of(self.component, found)
 
     def variables(self) -> tuple[Variable, ...]:
@@ -158,7 +162,7 @@ def _lines(text: str) -> Iterator[tuple[int, str, bool]]:
 
 def _words(text: str) -> list[str]:
     try:
-        return shlex.split(text)
+        return flag_rules.split(text)
     except ValueError:  # a quote that closes on a later line
         return text.replace('"', " ").replace("'", " ").split()
 

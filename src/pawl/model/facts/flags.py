@@ -7,6 +7,7 @@ packages read `-a b`, `--a b` and `--a=b` alike, of which pawl writes only the l
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable
 
 EMULATED_VERSION = "--emulated-version"
@@ -105,3 +106,15 @@ def difference(before: Iterable[str], after: Iterable[str]) -> str:
     names = {name_of(f) for f in new}
     gone = dict.fromkeys(n for f in old if (n := name_of(f)) not in names)
     return ", ".join([*(f for f in new if f not in old), *(f"without {name}" for name in gone)])
+
+
+LONGEST = 1 << 16
+"""Letters of a command line; those of Kubernetes' components have a few thousand."""
+
+
+def split(text: str) -> list[str]:
+    """Return the words of a text as a shell reads them. Raises ValueError where a quote stays open,
+    and beyond `LONGEST`: the time that this takes grows with the square of a word's length."""
+    if len(text) > LONGEST:
+        raise ValueError(f"it has more than {LONGEST:,} letters")
+    return shlex.split(text)

@@ -101,7 +101,7 @@ def _meets(version: tuple[int, ...], value: str) -> bool:
 
 
 def _numbers(text: str) -> tuple[int, ...]:
-    return tuple(int(n) for n in re.findall(r"\d+", text)[:3])
+    return tuple(int(n) for n in re.findall(r"\d{1,9}", text)[:3])
 
 
 @check(U009="the kubelet will refuse cgroup v1")

@@ -15,11 +15,10 @@ Then the name of the variable that pawl is told ends in "_", and is how all of t
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Sequence
 
 from pawl.model.errors import StepFailed
-from pawl.model.facts.flags import normal, plain
+from pawl.model.facts.flags import normal, plain, split
 
 
 def parse(text: str, variable: str) -> tuple[str, ...]:
@@ -70,7 +69,7 @@ def _bare(value: str) -> str:
 def _words(value: str) -> Sequence[str]:
     value = _bare(value)
     try:
-        return shlex.split(value)
+        return split(value)
     except ValueError:
         return value.split()
 

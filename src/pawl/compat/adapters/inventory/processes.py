@@ -15,6 +15,7 @@ from importlib import resources
 
 import asyncssh
 
+from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.compat.adapters.inventory.gofile import fact
 from pawl.compat.inventory import gobuild
@@ -70,7 +71,8 @@ async def _host(
         lines = [line.split("\t") for line in ran.out.split("\n")]
         told = [(p, u, x) for p, u, x in (li for li in lines if len(li) == 3)]
         processes = [(p, u, x) for p, u, x in told if p.isdecimal() and u in pods]
-        return await _programs(connections, host, pods, processes, proc)
+        with answer_of(host):
+            return await _programs(connections, host, pods, processes, proc)
     except PawlError as error:
         return [], [Unread(source=source, why=str(error))]
 
@@ -121,11 +123,7 @@ async def _pull(reader: asyncssh.SSHClientProcess[bytes], pid: str) -> gobuild.B
         if not said.startswith(b"+"):
             raise PermissionError(pid)
         try:
-            data = base64.b64decode(said[1:])
-        except ValueError as error:
-            raise Unreachable(f"its answer makes no sense: {error}") from error
-        try:
-            wanted = reading.send(data)
+            wanted = reading.send(base64.b64decode(said[1:]))
         except StopIteration as done:
             info: gobuild.BuildInfo = done.value
             return info

@@ -1,0 +1,71 @@
+"""What one worker says, by its kubelet or over SSH, does no harm to other machines."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any
+
+import pytest
+from harness import UP, drive, planned, virtual
+from msgspec.structs import replace
+
+from pawl.engine.cluster_view import FULL_EVERY
+from pawl.engine.effects import Effect, NoHook
+from pawl.model.errors import Refused
+from pawl.model.facts import edits
+from pawl.model.facts.cluster import ClusterState
+from pawl.planning.planner import plan
+from pawl.ports.hosts import Left
+from pawl.simulator.cluster import SimCluster
+
+
+@virtual
+async def test_it_has_no_api_server_put_back_that_a_person_took_out(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = SimCluster()
+    made, session = planned(cluster), cluster.session("me")
+    cluster.world.balancer["cp-2"].admin = "maint"
+    honest = session.hosts.claim
+
+    async def claim(host: str, epoch: int) -> tuple[Left, ...]:
+        lie = Left(what="drained", name="cp-2", epoch=0)
+        return (lie,) if host == "worker-1" else await honest(host, epoch)
+
+    monkeypatch.setattr(session.hosts, "claim", claim)
+    ended = await drive(cluster, made, session=session)
+    assert (ended.outcome, cluster.world.balancer["cp-2"].admin) == ("failed", "maint")
+
+
+@virtual
+async def test_a_reading_that_ends_the_run_leaves_no_member_stopped(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cluster = SimCluster(elections=None)
+    made, session = planned(cluster), cluster.session("me")
+
+    async def mistake(*_: Any) -> ClusterState:
+        raise ValueError("nobody has thought of it")
+
+    class WhileStopped(NoHook):
+        async def after(self, effect: Effect) -> None:
+            if effect.name == "stop":
+                monkeypatch.setattr(session.observer, "observe", mistake)
+                await session.clock.sleep(2 * FULL_EVERY)
+
+    with pytest.raises(ValueError, match="nobody has thought of it"):
+        await drive(cluster, made, session=session, hook=WhileStopped())
+    assert [m.healthy for m in cluster.state().members] == [True] * 3
+
+
+@pytest.mark.parametrize("reported", ["0.1.0", "2.0.0", None])
+@pytest.mark.parametrize("chosen", ["1.36.0", "0.1.0", "2.0.0", "none"])
+@virtual
+async def test_any_version_of_its_kubelet_gets_a_plan_or_a_reason(
+    reported: str | None, chosen: str
+) -> None:
+    cluster = SimCluster()
+    state = edits.installed(cluster.state(), "worker-1", "kubelet", chosen=chosen)
+    nodes = [replace(n, kubelet=reported) if n.name == "worker-1" else n for n in state.nodes]
+    with suppress(Refused):
+        plan(replace(state, nodes=tuple(nodes)), UP, cluster.config)
