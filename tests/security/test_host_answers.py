@@ -93,11 +93,14 @@ class Says:
 
 
 UNIT = f'[Service]\nEnvironment="A={"-a " * 9000}"\nExecStart=kubelet {"$A " * 9000}\n'
+COMMAND = f"[etcd, &a -{'x' * 200_000}{', *a' * 50_000}]"
+POD = f"spec: {{containers: [{{name: etcd, image: etcd, command: {COMMAND}}}]}}"
 NONSENSE = {
     "no base64": "containers\té",
     "deep JSON": f"containers\t{encoded(TEXTS['deep JSON'] * 10)}",
     "one long word": f"flags\tkubelet\tFLAGS={'a' * 3_000_000}",
     "variables that multiply": f"file\tfragment\tkubelet\t/k.service\t{encoded(UNIT)}",
+    "aliases that multiply": f"flags\tetcd\t{POD}",
     "no address": "sockets\nsl\n0: z:z z:z 01",
 }
 
@@ -105,9 +108,10 @@ NONSENSE = {
 @pytest.mark.parametrize("out", NONSENSE.values(), ids=NONSENSE)
 @pytest.mark.anyio
 async def test_what_makes_no_sense_leaves_one_host_unread_at_once(out: str) -> None:
-    with soon():
+    with soon(5.0):
         host: Any = Says(out)
-        with contextlib.suppress(Unreachable):
-            await reader.HostReader(host, LayoutConfig(), "/none", 10.0).read(HOST)
+        for layout in (LayoutConfig(), LayoutConfig(kind="kubeadm")):
+            with contextlib.suppress(Unreachable):
+                await reader.HostReader(host, layout, "/none", 10.0).read(HOST)
         await inuse.UseReader(host, LayoutConfig(), 10.0).read([HOST])
         await read_connections(host, [("w-1", "w-1")], 10.0)

@@ -96,7 +96,7 @@ def node(name: str, address: str) -> dict[str, Any]:
 @pytest.mark.parametrize("text", TEXTS.values(), ids=TEXTS)
 def test_the_prober_asks_a_node_at_an_ip_address_alone(text: str) -> None:
     assert eligible(node("w-1", "10.0.0.21")) == "10.0.0.21"
-    assert eligible(node("w-1", text)) == eligible(node("w-1", f"fe80::1%\0{text}")) == ""
+    assert eligible(node("w-1", text)) == eligible(node("w-1", "::1%a..b")) == ""
 
 
 @pytest.mark.parametrize(

@@ -6,10 +6,12 @@ import pytest
 from support_hostile import soon
 
 from pawl.compat.adapters.scan import helm
+from pawl.compat.inventory import gobuild
 from pawl.compat.knowledge.store import shipped
 from pawl.compat.lint.judge import Judge
 from pawl.compat.ownership import Ownership
 from pawl.compat.watch.notifications import ways
+from pawl.measure.series import finite
 from pawl.model.settings.pace import Pace
 from pawl.moves.predicted_times import at_best, predicted
 from pawl.rules.windows import shown
@@ -50,3 +52,16 @@ def test_a_release_of_a_tenants_own_making_takes_no_gigabytes() -> None:
         found, unread = helm._linted(Judge(shipped(), "1.37"), f"{head}[{'a,' * 30_000_000}]", "x")
     assert found == ()
     assert [n.why for n in unread] == ["holds an object that no API server would take"]
+
+
+def test_a_sample_whose_square_is_infinite_is_none() -> None:
+    """It had ended the judging of all gates."""
+    assert finite((1.0, 2.0), (1e200, 3.0)) == ((2.0,), (3.0,))
+
+
+def test_a_program_that_is_made_to_be_read_for_ever() -> None:
+    assert gobuild.client_go_minor(f"v{'9' * 5000}.0.0") == ""
+    reading = gobuild.read()
+    next(reading)
+    with pytest.raises(gobuild.NotGo, match="tables are larger"):
+        reading.send(b"\x7fELF\x02\x01" + b"\xff" * 58)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from pawl.engine.cluster_view import FULL_EVERY
 from pawl.engine.effects import Effect, NoHook
-from pawl.model.errors import Refused
+from pawl.model.errors import Fenced, Refused
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
 from pawl.planning.planner import plan
@@ -37,20 +37,29 @@ async def test_it_has_no_api_server_put_back_that_a_person_took_out(
     assert (ended.outcome, cluster.world.balancer["cp-2"].admin) == ("failed", "maint")
 
 
+@pytest.mark.parametrize("outbid", [False, True])
 @virtual
 async def test_a_reading_that_ends_the_run_leaves_no_member_stopped(
-    monkeypatch: pytest.MonkeyPatch,
+    outbid: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """`outbid`: the worker answers each claim with a newer epoch."""
     cluster = SimCluster(elections=None)
     made, session = planned(cluster), cluster.session("me")
+    honest = session.hosts.claim
 
     async def mistake(*_: Any) -> ClusterState:
         raise ValueError("nobody has thought of it")
+
+    async def claim(host: str, epoch: int) -> tuple[Left, ...]:
+        if outbid and host == "worker-1":
+            raise Fenced("another pawl was here", host=host, epoch=epoch + 1)
+        return await honest(host, epoch)
 
     class WhileStopped(NoHook):
         async def after(self, effect: Effect) -> None:
             if effect.name == "stop":
                 monkeypatch.setattr(session.observer, "observe", mistake)
+                monkeypatch.setattr(session.hosts, "claim", claim)
                 await session.clock.sleep(2 * FULL_EVERY)
 
     with pytest.raises(ValueError, match="nobody has thought of it"):

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from pawl.engine.context import Context
 from pawl.engine.guard import Guard
 from pawl.model.actions.action import Swap
-from pawl.model.errors import StepFailed, Unreachable
+from pawl.model.errors import Fenced, StepFailed, Unreachable
 from pawl.model.facts import stacked
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
@@ -80,7 +80,11 @@ class Leftovers:
         That includes what this run was to finish, what it has stopped itself, and what a process
         without a Lease stopped meanwhile.
         """
-        await self._guard.claim(list(self._guard.left))
+        try:
+            await self._guard.claim(list(self._guard.left))
+        except Fenced:  # one host may say so falsely; each of the others decides for itself
+            await _put_back(ctx, self._found(ctx.state, own=True))
+            raise
         return await _put_back(ctx, self._found(ctx.state, own=True))
 
     def _found(self, state: ClusterState, *, own: bool = False) -> list[Out]:

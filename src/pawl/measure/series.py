@@ -90,8 +90,9 @@ class Sides(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def finite(at: Iterable[float], values: Iterable[float]) -> tuple[tuple[float, ...], ...]:
-    """(at, values) without what is not a number: NaN is no data, and no data is not zero."""
-    pairs = [(t, v) for t, v in zip(at, values, strict=True) if math.isfinite(v)]
+    """(at, values) without what is not a number: NaN is no data, and no data is not zero.
+    Nor is what no measurement reaches, and whose square would be infinite."""
+    pairs = [(t, v) for t, v in zip(at, values, strict=True) if abs(v) < 1e30]
     return tuple(t for t, _ in pairs), tuple(v for _, v in pairs)
 
 

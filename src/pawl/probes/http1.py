@@ -12,6 +12,7 @@ import ssl
 
 import httptools
 
+from pawl.model.endpoints import with_port
 from pawl.probes.transport import (
     MOST,
     Answer,
@@ -51,7 +52,7 @@ class Http1Connection(asyncio.Protocol):
         loop = asyncio.get_running_loop()
         try:
             _, connection = await loop.create_connection(
-                lambda: cls(f"{host}:{port}"),
+                lambda: cls(with_port(host, port)),
                 host,
                 port,
                 ssl=context,
@@ -110,7 +111,7 @@ class Http1Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             self._parser.feed_data(data)
-        except httptools.HttpParserError as error:
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             self._fail(ConnectionLost(f"not HTTP ({type(error).__name__})"))
             self.close()
         self._came += len(data)

@@ -16,7 +16,7 @@ from urllib.parse import urlsplit, urlunsplit
 
 import msgspec
 
-from pawl.model.endpoints import is_host, is_ip
+from pawl.model.endpoints import is_ip
 from pawl.model.settings.probes import ServiceProbe
 from pawl.probes.apiclient import ApiClient
 from pawl.probes.http1 import Http1Connection
@@ -62,7 +62,7 @@ def eligible(node: dict[str, Any]) -> str:
         return ""
     for address in status.get("addresses", []):
         told = str(address.get("address"))  # by its kubelet; the API takes any text
-        if address.get("type") == "InternalIP" and is_ip(told) and is_host(told):
+        if address.get("type") == "InternalIP" and is_ip(told) and "%" not in told:
             return told
     return ""
 

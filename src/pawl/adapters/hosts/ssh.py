@@ -312,7 +312,7 @@ class SshHosts:
         """Return what a command prints that changes nothing. Raises `StepFailed` where it fails."""
         ran = await self.connections.run(host, argv, timeout=seconds or self.call_seconds)
         if ran.code != 0:
-            raise StepFailed(f"{argv[0]} failed on {host}: {ran.said or ran.out.strip()}")
+            raise StepFailed(f"{argv[0]} failed on {host}: {ran.said or line(ran.out[-2000:])}")
         return ran.out
 
     async def send(self, host: str, local: Path, remote: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import re
+from collections import defaultdict
 from importlib import resources
 
 import msgspec
@@ -36,7 +37,7 @@ def parse(out: str) -> HostSeen:
     """Return the script's lines as facts. Raises `Unreachable` where they are none."""
     single: dict[str, str] = {}
     addresses: list[str] = []
-    programs: dict[tuple[str, str], ProgramSeen] = {}
+    programs: dict[str, dict[str, ProgramSeen]] = defaultdict(dict)  # by component and unit
     balancer, file = "", ""
     fixed: set[str] = set()
     for line in out.splitlines():
@@ -46,8 +47,8 @@ def parse(out: str) -> HostSeen:
             case ["program", component, unit, words, shown]:
                 told = _text(shown)
                 start = _START.search(told)
-                programs.setdefault(
-                    (component, unit),
+                programs[component].setdefault(
+                    unit,
                     ProgramSeen(
                         component=component,
                         unit=unit,
@@ -57,10 +58,8 @@ def parse(out: str) -> HostSeen:
                     ),
                 )
             case ["pod", component, manifest]:
-                programs = {key: p for key, p in programs.items() if key[0] != component}
-                programs[component, ""] = ProgramSeen(
-                    component=component, flags=_flags(_text(manifest), component)
-                )
+                flags = _flags(_text(manifest), component)
+                programs[component] = {"": ProgramSeen(component=component, flags=flags)}
             case ["read-only", component]:
                 fixed.add(component)
             case ["haproxy", path, text]:
@@ -74,7 +73,9 @@ def parse(out: str) -> HostSeen:
         asks=single.get("asks", ""),
         mover=single.get("mover", ""),
         programs=tuple(
-            msgspec.structs.replace(p, read_only=p.component in fixed) for p in programs.values()
+            msgspec.structs.replace(p, read_only=p.component in fixed)
+            for units in programs.values()
+            for p in units.values()
         ),
         balancer=balancer,
         balancer_file=file,

@@ -82,7 +82,10 @@ def _is(seen: HostSeen, node: str) -> bool:
     """Return whether a host, or its kubelet, calls itself as the node; clouds add a domain."""
     kubelet = seen.of("kubelet")
     names = (seen.name, kubelet.flag("--hostname-override") if kubelet else "")
-    return node.partition(".")[0] in (name.lower().partition(".")[0] for name in names)
+    return any(
+        name.lower() in (node, node.partition(".")[0]) or name.lower().partition(".")[0] == node
+        for name in names
+    )
 
 
 def _roles(plane: bool, member: bool) -> tuple[Role, ...]:

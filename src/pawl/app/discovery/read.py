@@ -16,6 +16,7 @@ from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.forwarded import Forwarded
 from pawl.adapters.hosts.inventory import Inventory
 from pawl.adapters.hosts.login import NotTrusted
+from pawl.adapters.hosts.reader import MOST
 from pawl.adapters.hosts.survey import survey as look_at
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.survey import survey as ask_api
@@ -56,7 +57,7 @@ async def discover(
     """
     context = current(kubeconfig)
     as_many_files_as_allowed()
-    connections = Connections(ssh, _Anywhere(()), login=HOST_SECONDS)
+    connections = Connections(ssh, _Anywhere(()), MOST, login=HOST_SECONDS)
     try:
         return await _discover(connections, context, ssh, cluster, balancer)
     finally:

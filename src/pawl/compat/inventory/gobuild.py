@@ -19,6 +19,9 @@ from dataclasses import dataclass, field
 
 MAGIC = b"\xff Go buildinf:"
 MOST_SECTIONS = 512
+MOST_SEGMENTS = 64
+ENTRY = 64
+"""Bytes of a section's header in ELF of 64 bits; that of a segment has 56."""
 MOST_TEXT = 1 << 20
 SCAN = 64 << 10
 _INLINE, _BIG = 2, 1
@@ -63,9 +66,9 @@ def client_go_minor(version: str) -> str:
     Since v0.17 the minor is the version's own; v6 to v12 are those of 1.9 to 1.15, by the matrix in
     client-go's README.
     """
-    if m := re.match(r"^v0\.(\d+)\.", version):
+    if m := re.match(r"^v0\.([0-9]{1,4})\.", version):
         return f"1.{m[1]}"
-    if (m := re.match(r"^v(\d+)\.", version)) and 6 <= int(m[1]) <= 12:
+    if (m := re.match(r"^v([0-9]{1,4})\.", version)) and 6 <= int(m[1]) <= 12:
         return f"1.{int(m[1]) + 3}"
     return ""
 
@@ -125,6 +128,8 @@ class _Elf:
         (self.segment_size, self.segments, self.section_size, self.sections, self.names) = (
             self.unpack("HHHHH", names)
         )
+        if self.segments > MOST_SEGMENTS or max(self.segment_size, self.section_size) > ENTRY:
+            raise NotGo("its tables are larger than those of any program")
 
     def unpack(self, form: str, data: bytes) -> tuple[int, ...]:
         try:

@@ -139,7 +139,7 @@ def known_hosts(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "N009",
                 f"node {name}",
-                "is on no host of pawl.yaml, so its kubelet cannot be upgraded.",
+                "is the name of no host in pawl.yaml, so its kubelet cannot be upgraded.",
                 "Add its machine under `hosts`, with `node` where it has another name; or delete a "
                 "node that is gone.",
             )

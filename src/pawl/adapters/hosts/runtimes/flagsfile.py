@@ -28,12 +28,12 @@ def parse(text: str, variable: str) -> tuple[str, ...]:
     """
     if apart(variable):
         return tuple(f"{name}={value}" for name, value in _each(text, variable).items() if value)
-    found: tuple[str, ...] = ()
+    last = ""
     for line in _logical_lines(text):
         name, _, value = line.partition("=")
         if name.strip() == variable:
-            found = normal(_words(value.strip()))
-    return found
+            last = value.strip()
+    return normal(_words(last))
 
 
 def apart(variable: str) -> bool:

@@ -15,7 +15,7 @@ import yaml
 
 from pawl.adapters.yaml_file import demand_shallow
 from pawl.model.errors import StepFailed
-from pawl.model.facts.flags import name_of, normal
+from pawl.model.facts.flags import LONGEST, name_of, normal
 from pawl.model.facts.images import image_of, version_of
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -138,6 +138,8 @@ class Manifest:
                 and isinstance(command, yaml.SequenceNode)
                 and all(isinstance(word, yaml.ScalarNode) for word in command.value)
             ):
+                if sum(len(word.value) + 1 for word in command.value) > LONGEST:  # by aliases
+                    raise self._unusual(f"its command has more than {LONGEST:,} letters")
                 return spec, image, command
         raise self._unusual(f"it has no container {self.component} with an image and a command")
 
