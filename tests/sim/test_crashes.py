@@ -32,20 +32,24 @@ def changes(cluster: SimCluster) -> Counter[tuple[str, str]]:
 
 
 @pytest.mark.parametrize(
-    ("strategy", "kubeadm", "etcd"),
+    ("strategy", "kubeadm", "etcd", "two_step"),
     [
-        ("in-place", False, "3.5.33"),
-        ("replace", False, "3.5.33"),
-        ("in-place", True, "3.5.33"),
-        ("in-place", True, "3.6.8"),
+        ("in-place", False, "3.5.33", True),
+        ("replace", False, "3.5.33", True),
+        ("in-place", True, "3.5.33", True),
+        ("in-place", True, "3.6.8", True),
+        ("in-place", True, "3.6.14", False),  # kubelets of control planes in steps of their own
     ],
 )
-def test_a_crash_around_every_effect(strategy: str, kubeadm: bool, etcd: str) -> None:
+def test_a_crash_around_every_effect(
+    strategy: str, kubeadm: bool, etcd: str, two_step: bool
+) -> None:
     @virtual
     async def go() -> None:
         target = replace(
             UP, etcd_strategy=strategy, control_plane_strategy=strategy, node_strategy=strategy
         )
+        target = replace(target, two_step=two_step)
         smooth, cut = [
             SimCluster(kubeadm=kubeadm, etcd_version=etcd, elections=None if kubeadm else 1)
             for _ in (1, 2)

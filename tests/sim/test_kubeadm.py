@@ -268,6 +268,28 @@ async def test_kubelets_that_ask_through_the_balancer_wait_for_every_api_server(
     assert plan.restarts["kube-apiserver"] == 4
 
 
+@pytest.mark.parametrize("comes_up", [True, False])
+@virtual
+async def test_an_api_server_ends_before_its_new_kubelet_ends_etcd(comes_up: bool) -> None:
+    """Else the writes on its kept connections fail."""
+    cluster, watch = SimCluster(kubeadm=True, elections=None), Watch()
+    plan = planned(cluster, replace(UP, etcd="", two_step=False))
+    step = next(s for s in plan.steps if isinstance(s.action, SwapNode))
+    if not comes_up:
+        cluster.world.never_ready.add((f"kubelet@{step.action.place}", "1.37.0"))
+    ended = await drive(cluster, plan, hook=watch)
+    assert (ended.outcome, cluster.world.violations) == ("done" if comes_up else "failed", [])
+    done = [
+        f"{e.name} {e.target.partition('/')[2]}"
+        for e in watch.effects
+        if e.step == step.id and e.name in ("stop", "start")
+    ]
+    assert done[:4] == [
+        "stop kube-apiserver", "stop kubelet", "start kubelet", "start kube-apiserver"
+    ]  # fmt: skip
+    assert all(u.up for h in cluster.world.hosts.values() for u in h.units.values())
+
+
 @virtual
 async def test_a_control_plane_whose_kubelet_does_not_come_up_goes_back_as_a_whole() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)

@@ -8,7 +8,6 @@ from collections.abc import Iterable
 from pawl.model.actions import SwapNode
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Step
-from pawl.model.version import Minor
 from pawl.rules import quorum
 
 
@@ -22,7 +21,7 @@ def of_pods(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
         worst = step.action.during(state)
         for host in (h for h in state.hosts if h.name in step.action.touches):
             if isinstance(step.action, SwapNode):
-                stops.update((host.name, c) for c in _started_anew(step.action))
+                stops.update((host.name, c) for c in step.action.started_anew)
                 continue
             for it in host.installed:
                 if it.pod and it.up and not worst.installed(host.name, it.component).up:
@@ -32,12 +31,6 @@ def of_pods(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
     for (_, component), times in sorted(stops.items(), key=lambda s: s[0][1]):
         most[component] = max(times, most.get(component, 0))
     return most
-
-
-def _started_anew(action: SwapNode) -> tuple[str, ...]:
-    """Return the pods that the new kubelet starts anew: none within a minor."""
-    same = action.source and Minor.parse(action.source) == Minor.parse(action.target)
-    return () if same else action.restarts
 
 
 def of_the_api(steps: Iterable[Step], state: ClusterState) -> int:

@@ -1,6 +1,7 @@
 """Static pods that end and start anew with their kubelet: etcd member, API server, controllers.
 
-    out of the balancer -> etcd's lead moved -> kubelet swapped -> all healthy -> back in
+    out of the balancer -> etcd's lead moved -> API server ended -> kubelet swapped
+    -> API server started -> all healthy -> back in
 
 So the swap of such a kubelet is guarded as that of an etcd member and of an API server together.
 """
@@ -16,7 +17,7 @@ from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.ports.observer import Part
 from pawl.steps import api_server, etcd_health
-from pawl.steps.component import Untouched
+from pawl.steps.component import Untouched, stop
 from pawl.steps.reachability import reachable
 
 PARTS: frozenset[Part] = api_server.SERVING | etcd_health.ETCD
@@ -47,6 +48,37 @@ async def leave(ctx: Context, host: str, action: SwapNode) -> None:
         raise Untouched(str(error)) from error
 
 
+async def end_api_server(ctx: Context, host: str, action: SwapNode) -> None:
+    """End the API server while the etcd member beside it still answers.
+
+    The new kubelet would end both at once, and the writes that kept connections send during the
+    server's shutdown delay would fail (measured: 3 to 5 each time). An only server stays: it would
+    be away for longer.
+    """
+    if {"etcd", api_server.COMPONENT} <= set(action.started_anew) and len(
+        ctx.state.api_servers
+    ) > 1:
+        server = (await reachable(ctx, host)).of(api_server.COMPONENT)
+        if server.up:
+            why = must_run(ctx, host, action.restarts)
+            await stop(ctx, host, api_server.COMPONENT, server.version, why, PARTS)
+
+
+async def start_api_server(ctx: Context, host: str, action: SwapNode) -> None:
+    """Start the API server that pawl has ended, once the kubelet has started its member anew."""
+    if not action.restarts or not (await reachable(ctx, host)).of(api_server.COMPONENT).by_pawl:
+        return
+    began = ctx.now()
+
+    def why(state: ClusterState) -> str:
+        waited = ctx.now() - began
+        return _not_anew(host, ("etcd",), waited, state) or etcd_health.not_healthy(host, state)
+
+    if "etcd" in action.restarts:
+        await ctx.until(why, host, seconds=ctx.timeouts.member_healthy + SETTLED, parts=PARTS)
+    await api_server.start(ctx, host)
+
+
 def must_run(ctx: Context, host: str, components: Collection[str]) -> Why:
     """Return what says why these components of a host must not be restarted now."""
     limit = ctx.policy.limits.etcd_lag_entries
@@ -68,17 +100,8 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
     began = ctx.now()
 
     def why(state: ClusterState) -> str:
-        found = state.host(host)
-        if found is None or not found.reachable:
-            return f"{host} does not answer."
-        kubelet = found.of("kubelet").since
-        for component in action.restarts:
-            it = found.of(component)
-            if it.state != "up":
-                return f"{component} on {host} is {it.state or 'gone'}."
-            if it.since < kubelet and ctx.now() - began < SETTLED:
-                return f"the kubelet on {host} may start {component} anew yet."
-        return _sick(host, action, state)
+        waited = ctx.now() - began
+        return _not_anew(host, action.restarts, waited, state) or _sick(host, action, state)
 
     await ctx.until(
         why,
@@ -91,6 +114,21 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
         await etcd_health.caught_up(ctx, host)
     if api_server.COMPONENT in action.restarts:
         await api_server.enter_balancer(ctx, host)
+
+
+def _not_anew(host: str, pods: Collection[str], waited: float, state: ClusterState) -> str:
+    """Return which of these pods does not run, or may still be started anew by the kubelet."""
+    found = state.host(host)
+    if found is None or not found.reachable:
+        return f"{host} does not answer."
+    kubelet = found.of("kubelet").since
+    for component in pods:
+        it = found.of(component)
+        if it.state != "up":
+            return f"{component} on {host} is {it.state or 'gone'}."
+        if it.since < kubelet and waited < SETTLED:
+            return f"the kubelet on {host} may start {component} anew yet."
+    return ""
 
 
 def _sick(host: str, action: SwapNode, state: ClusterState) -> str:

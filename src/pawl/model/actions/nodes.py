@@ -10,7 +10,7 @@ from pawl.model.actions.action import Action, AddMachine, Swap, every, places, u
 from pawl.model.binaries import Place
 from pawl.model.facts import edits, marks
 from pawl.model.facts.cluster import ClusterState, Host, Node
-from pawl.model.version import arrived
+from pawl.model.version import Minor, arrived
 
 _OUR_CORDON = marks.OWNER_PREFIX + "projected"
 
@@ -136,6 +136,12 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
     @property
     def component(self) -> str:
         return "kubelet"
+
+    @property
+    def started_anew(self) -> tuple[str, ...]:
+        """Return the pods that the new kubelet starts anew for certain: none within a minor."""
+        same = self.source and Minor.parse(self.source) == Minor.parse(self.target)
+        return () if same else self.restarts
 
     def runs(self, state: ClusterState) -> str | None:
         node = state.node(self.node)
