@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any
 
 import pytest
 from harness import UP, drive, planned, virtual
@@ -17,49 +16,60 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.planning.planner import plan
 from pawl.ports.hosts import Left
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.hosts import SimHosts
+from pawl.simulator.ports import SimObserver
+
+
+class Drained(SimHosts):
+    """The worker says that pawl has drained cp-2."""
+
+    async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
+        lie = Left(what="drained", name="cp-2", epoch=0)
+        return (lie,) if host == "worker-1" else await super().claim(host, epoch)
+
+
+class Outbids(SimHosts):
+    """The worker answers each claim with a newer epoch, once it lies."""
+
+    lies = False
+
+    async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
+        if self.lies and host == "worker-1":
+            raise Fenced("another pawl was here", host=host, epoch=epoch + 1)
+        return await super().claim(host, epoch)
+
+
+class Mistaken(SimObserver):
+    broken = False
+
+    async def observe(self, known: ClusterState | None = None) -> ClusterState:
+        if self.broken:
+            raise ValueError("nobody has thought of it")
+        return await super().observe(known)
 
 
 @virtual
-async def test_it_has_no_api_server_put_back_that_a_person_took_out(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+async def test_it_has_no_api_server_put_back_that_a_person_took_out() -> None:
     cluster = SimCluster()
     made, session = planned(cluster), cluster.session("me")
     cluster.world.balancer["cp-2"].admin = "maint"
-    honest = session.hosts.claim
-
-    async def claim(host: str, epoch: int) -> tuple[Left, ...]:
-        lie = Left(what="drained", name="cp-2", epoch=0)
-        return (lie,) if host == "worker-1" else await honest(host, epoch)
-
-    monkeypatch.setattr(session.hosts, "claim", claim)
+    session.hosts = Drained(session.process)
     ended = await drive(cluster, made, session=session)
     assert (ended.outcome, cluster.world.balancer["cp-2"].admin) == ("failed", "maint")
 
 
 @pytest.mark.parametrize("outbid", [False, True])
 @virtual
-async def test_a_reading_that_ends_the_run_leaves_no_member_stopped(
-    outbid: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """`outbid`: the worker answers each claim with a newer epoch."""
+async def test_a_reading_that_ends_the_run_leaves_no_member_stopped(outbid: bool) -> None:
     cluster = SimCluster(elections=None)
     made, session = planned(cluster), cluster.session("me")
-    honest = session.hosts.claim
-
-    async def mistake(*_: Any) -> ClusterState:
-        raise ValueError("nobody has thought of it")
-
-    async def claim(host: str, epoch: int) -> tuple[Left, ...]:
-        if outbid and host == "worker-1":
-            raise Fenced("another pawl was here", host=host, epoch=epoch + 1)
-        return await honest(host, epoch)
+    session.hosts = hosts = Outbids(session.process)
+    session.observer = observer = Mistaken(session.process)
 
     class WhileStopped(NoHook):
         async def after(self, effect: Effect) -> None:
             if effect.name == "stop":
-                monkeypatch.setattr(session.observer, "observe", mistake)
-                monkeypatch.setattr(session.hosts, "claim", claim)
+                observer.broken, hosts.lies = True, outbid
                 await session.clock.sleep(2 * FULL_EVERY)
 
     with pytest.raises(ValueError, match="nobody has thought of it"):
