@@ -220,3 +220,18 @@ def test_every_way_back_leads_where_it_says_after_every_step(name: str) -> None:
                 nearer = expected
 
     go()
+
+
+@virtual
+async def test_kubelets_of_control_planes_follow_in_a_plan_of_their_own_and_go_back() -> None:
+    """Each stops the API server beside it, of which the plan changes nothing."""
+    cluster = of(kubeadm=True)()
+    alone = Target(kubernetes="1.37.0", only=("control-plane",))
+    first = await drive(cluster, await as_pawl_plans(cluster, alone), run="run-0")
+    before = runs(cluster.state())
+    plan = await as_pawl_plans(cluster, Target(kubernetes="1.37.0"))
+    assert plan.step("nodes/1.37.0/swap/cp-2")
+    ended = await drive(cluster, plan)
+    assert (first.outcome, ended.outcome) == ("done", "done"), ended.why
+    found = await ways_back(cluster.session(), RUN)
+    assert await led_to(cluster, found, found.ways[0]) == before

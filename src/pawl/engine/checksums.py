@@ -13,6 +13,7 @@ from pawl.model.actions import (
     RetireControlPlane,
     SwapControlPlaneNode,
     SwapEtcdMember,
+    SwapNode,
     UpgradeAddOns,
 )
 from pawl.model.binaries import Binaries, Place, approved
@@ -69,12 +70,9 @@ async def completed(
     the host, else as the artefact source has them. What was approved for the way there stays.
 
     Raises as `pinned` does."""
-    places = {
-        place
-        for step in plan.steps
-        for place in step.action.installs(state)
-        if not approved(plan.binaries, place)
-    }
+    installed = (place for step in plan.steps for place in step.action.installs(state))
+    needed = (*installed, *_run_today(state, _beside_kubelets(plan, state)))
+    places = {place for place in needed if not approved(plan.binaries, place)}
     here = {h.name: h for h in state.hosts}
     lies = [p for p in places if p.host in here and p.version in _versions(p, here[p.host])]
     rows = await _found(runtime, lies)
@@ -145,12 +143,12 @@ def _returns(place: Place, host: Host) -> bool:
 
 
 def _present(plan: Plan, state: ClusterState, places: Collection[Place]) -> Iterator[Place]:
-    """Yield what the plan's hosts run today, on machines that will be retired too.
+    """Return what the plan's hosts run today, on machines that will be retired too.
 
     Whoever takes over from a run that was cut off starts it again. Any etcd member may verify a
     snapshot.
     """
-    components = {(p.host, p.component) for p in places}
+    components = {(p.host, p.component) for p in places} | _beside_kubelets(plan, state)
     retired = {s.action.host for s in plan.steps if isinstance(s.action, RetireControlPlane)}
     components |= {
         (h.name, i.component) for h in state.hosts if h.name in retired for i in h.installed
@@ -168,6 +166,17 @@ def _present(plan: Plan, state: ClusterState, places: Collection[Place]) -> Iter
             components.add((action.host, "kubelet"))  # kubeadm comes with it
     if any(isinstance(s.action, BackupEtcd) for s in plan.steps):
         components |= {(m.host, "etcd") for m in state.members}
+    return _run_today(state, components)
+
+
+def _beside_kubelets(plan: Plan, state: ClusterState) -> set[tuple[str, str]]:
+    """Return host and component of the API servers that are stopped for a new kubelet."""
+    swaps = (s.action for s in plan.steps if isinstance(s.action, SwapNode))
+    return {(a.on(state), "kube-apiserver") for a in swaps if a.ends_api_server(state)}
+
+
+def _run_today(state: ClusterState, components: Collection[tuple[str, str]]) -> Iterator[Place]:
+    """Yield the releases that these components, each with its host, run or would start."""
     for host in state.hosts:
         for it in host.installed:
             if (host.name, it.component) in components:

@@ -51,17 +51,15 @@ async def leave(ctx: Context, host: str, action: SwapNode) -> None:
 async def end_api_server(ctx: Context, host: str, action: SwapNode) -> None:
     """End the API server while the etcd member beside it still answers.
 
-    The new kubelet would end both at once, and the writes that kept connections send during the
-    server's shutdown delay would fail (measured: 3 to 5 each time). An only server stays: it would
-    be away for longer.
+    Without it, the writes that kept connections send during the server's shutdown delay would fail
+    (measured: 3 to 5 each time).
     """
-    if {"etcd", api_server.COMPONENT} <= set(action.started_anew) and len(
-        ctx.state.api_servers
-    ) > 1:
-        server = (await reachable(ctx, host)).of(api_server.COMPONENT)
-        if server.up:
-            why = must_run(ctx, host, action.restarts)
-            await stop(ctx, host, api_server.COMPONENT, server.version, why, PARTS)
+    if not action.ends_api_server(ctx.state):
+        return
+    server = (await reachable(ctx, host)).of(api_server.COMPONENT)
+    if server.up:
+        why = must_run(ctx, host, action.restarts)
+        await stop(ctx, host, api_server.COMPONENT, server.version, why, PARTS)
 
 
 async def start_api_server(ctx: Context, host: str, action: SwapNode) -> None:

@@ -143,6 +143,11 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
         same = self.source and Minor.parse(self.source) == Minor.parse(self.target)
         return () if same else self.restarts
 
+    def ends_api_server(self, state: ClusterState) -> bool:
+        """Return whether pawl ends the API server before the kubelet changes, which would end it
+        together with its etcd member. An only server stays: it would be away for longer."""
+        return {"etcd", "kube-apiserver"} <= set(self.started_anew) and len(state.api_servers) > 1
+
     def runs(self, state: ClusterState) -> str | None:
         node = state.node(self.node)
         return node.kubelet if node else None
