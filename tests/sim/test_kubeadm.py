@@ -284,9 +284,8 @@ async def test_an_api_server_ends_before_its_new_kubelet_ends_etcd(comes_up: boo
         for e in watch.effects
         if e.step == step.id and e.name in ("stop", "start")
     ]
-    assert done[:4] == [
-        "stop kube-apiserver", "stop kubelet", "start kubelet", "start kube-apiserver"
-    ]  # fmt: skip
+    order = ("kube-apiserver", "etcd", "kubelet")
+    assert done[:6] == [*(f"stop {c}" for c in order), *(f"start {c}" for c in reversed(order))]
     assert all(u.up for h in cluster.world.hosts.values() for u in h.units.values())
 
 

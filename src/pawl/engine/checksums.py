@@ -170,9 +170,9 @@ def _present(plan: Plan, state: ClusterState, places: Collection[Place]) -> Iter
 
 
 def _beside_kubelets(plan: Plan, state: ClusterState) -> set[tuple[str, str]]:
-    """Return host and component of the API servers that are stopped for a new kubelet."""
+    """Return host and component of the static pods that are stopped for a new kubelet."""
     swaps = (s.action for s in plan.steps if isinstance(s.action, SwapNode))
-    return {(a.on(state), "kube-apiserver") for a in swaps if a.ends_api_server(state)}
+    return {(a.on(state), pod) for a in swaps for pod in a.ends_first(state)}
 
 
 def _run_today(state: ClusterState, components: Collection[tuple[str, str]]) -> Iterator[Place]:

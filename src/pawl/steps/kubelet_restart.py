@@ -1,7 +1,7 @@
 """Static pods that end and start anew with their kubelet: etcd member, API server, controllers.
 
-    out of the balancer -> etcd's lead moved -> API server ended -> kubelet swapped
-    -> API server started -> all healthy -> back in
+    out of the balancer -> etcd's lead moved -> API server and member ended -> kubelet swapped
+    -> both started -> all healthy -> back in
 
 So the swap of such a kubelet is guarded as that of an etcd member and of an API server together.
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
+from functools import partial
 
 from pawl.engine.context import Context, Why
 from pawl.model.actions import SwapNode
@@ -17,7 +18,7 @@ from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.ports.observer import Part
 from pawl.steps import api_server, etcd_health
-from pawl.steps.component import Untouched, stop
+from pawl.steps.component import Untouched, start, stop
 from pawl.steps.reachability import reachable
 
 PARTS: frozenset[Part] = api_server.SERVING | etcd_health.ETCD
@@ -48,33 +49,29 @@ async def leave(ctx: Context, host: str, action: SwapNode) -> None:
         raise Untouched(str(error)) from error
 
 
-async def end_api_server(ctx: Context, host: str, action: SwapNode) -> None:
-    """End the API server while the etcd member beside it still answers.
+async def end_pods(ctx: Context, host: str, action: SwapNode) -> None:
+    """End the API server while the etcd member beside it still answers, and then that.
 
-    Without it, the writes that kept connections send during the server's shutdown delay would fail
-    (measured: 3 to 5 each time).
+    Without its member, the writes that kept connections send during the server's shutdown delay
+    fail (3 to 5 each time). And a new kubelet that finds no API server leaves an old pod of etcd
+    until one is there, which then hangs for half a minute. Both were measured in the lab.
     """
-    if not action.ends_api_server(ctx.state):
+    for name in action.ends_first(ctx.state):
+        it = (await reachable(ctx, host)).of(name)
+        if it.up:
+            await stop(ctx, host, name, it.version, must_run(ctx, host, (name,)), PARTS)
+
+
+async def start_pods(ctx: Context, host: str, action: SwapNode) -> None:
+    """Start what `end_pods` has ended: the API server once its member is healthy."""
+    if not action.ends_first(ctx.state):
         return
-    server = (await reachable(ctx, host)).of(api_server.COMPONENT)
-    if server.up:
-        why = must_run(ctx, host, action.restarts)
-        await stop(ctx, host, api_server.COMPONENT, server.version, why, PARTS)
-
-
-async def start_api_server(ctx: Context, host: str, action: SwapNode) -> None:
-    """Start the API server that pawl has ended, once the kubelet has started its member anew."""
-    if not action.restarts or not (await reachable(ctx, host)).of(api_server.COMPONENT).by_pawl:
-        return
-    began = ctx.now()
-
-    def why(state: ClusterState) -> str:
-        waited = ctx.now() - began
-        return _not_anew(host, ("etcd",), waited, state) or etcd_health.not_healthy(host, state)
-
-    if "etcd" in action.restarts:
-        await ctx.until(why, host, seconds=ctx.timeouts.member_healthy + SETTLED, parts=PARTS)
-    await api_server.start(ctx, host)
+    if (await reachable(ctx, host)).of("etcd").by_pawl:
+        await start(ctx, host, "etcd")
+    if (await reachable(ctx, host)).of(api_server.COMPONENT).by_pawl:
+        sick = partial(etcd_health.not_healthy, host)
+        await ctx.until(sick, host, seconds=ctx.timeouts.member_healthy, parts=PARTS)
+        await start(ctx, host, api_server.COMPONENT)
 
 
 def must_run(ctx: Context, host: str, components: Collection[str]) -> Why:
@@ -98,8 +95,17 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
     began = ctx.now()
 
     def why(state: ClusterState) -> str:
-        waited = ctx.now() - began
-        return _not_anew(host, action.restarts, waited, state) or _sick(host, action, state)
+        found = state.host(host)
+        if found is None or not found.reachable:
+            return f"{host} does not answer."
+        kubelet = found.of("kubelet").since
+        for component in action.restarts:
+            it = found.of(component)
+            if it.state != "up":
+                return f"{component} on {host} is {it.state or 'gone'}."
+            if it.since < kubelet and ctx.now() - began < SETTLED:
+                return f"the kubelet on {host} may start {component} anew yet."
+        return _sick(host, action, state)
 
     await ctx.until(
         why,
@@ -112,21 +118,6 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
         await etcd_health.caught_up(ctx, host)
     if api_server.COMPONENT in action.restarts:
         await api_server.enter_balancer(ctx, host)
-
-
-def _not_anew(host: str, pods: Collection[str], waited: float, state: ClusterState) -> str:
-    """Return which of these pods does not run, or may still be started anew by the kubelet."""
-    found = state.host(host)
-    if found is None or not found.reachable:
-        return f"{host} does not answer."
-    kubelet = found.of("kubelet").since
-    for component in pods:
-        it = found.of(component)
-        if it.state != "up":
-            return f"{component} on {host} is {it.state or 'gone'}."
-        if it.since < kubelet and waited < SETTLED:
-            return f"the kubelet on {host} may start {component} anew yet."
-    return ""
 
 
 def _sick(host: str, action: SwapNode, state: ClusterState) -> str:

@@ -76,7 +76,7 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
         if not ctx.state.installed(host, "kube-apiserver").by_pawl:  # else that was done
             await configure(ctx, host, action)  # kubeadm asks the API through the balancer
         await kubelet_restart.leave(ctx, host, action)
-        await kubelet_restart.end_api_server(ctx, host, action)
+        await kubelet_restart.end_pods(ctx, host, action)
 
     try:
         await component.perform(
@@ -92,7 +92,7 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
                 parts=NODES | kubelet_restart.PARTS if action.restarts else NODES,
                 seconds=ctx.timeouts.node_ready,
                 leave=leave,
-                started=partial(kubelet_restart.start_api_server, ctx, host, action),
+                started=partial(kubelet_restart.start_pods, ctx, host, action),
                 must_run=kubelet_restart.must_run(ctx, host, action.restarts)
                 if action.restarts
                 else None,

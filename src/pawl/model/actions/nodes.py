@@ -143,10 +143,11 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
         same = self.source and Minor.parse(self.source) == Minor.parse(self.target)
         return () if same else self.restarts
 
-    def ends_api_server(self, state: ClusterState) -> bool:
-        """Return whether pawl ends the API server before the kubelet changes, which would end it
-        together with its etcd member. An only server stays: it would be away for longer."""
-        return {"etcd", "kube-apiserver"} <= set(self.started_anew) and len(state.api_servers) > 1
+    def ends_first(self, state: ClusterState) -> tuple[str, ...]:
+        """Return the pods that pawl ends before the kubelet changes, which would end them at once:
+        API server, then etcd. Beside an only server none: it would be away for longer."""
+        pods = ("kube-apiserver", "etcd")
+        return pods if {*pods} <= {*self.started_anew} and len(state.api_servers) > 1 else ()
 
     def runs(self, state: ClusterState) -> str | None:
         node = state.node(self.node)
