@@ -61,6 +61,7 @@ FIGURES = {
     "API requests failed, new connections": "0",
     "API requests failed, kept connections": "0",
     "slowest API request (ms)": "≤ 300",
+    "slowest API request before a change (ms)": "-",
     "API away, longest (s)": "one control plane: ≤ 20",
     "API away, in all (s)": "-",
     "without one etcd member, in all (s)": "shorter",
@@ -111,9 +112,10 @@ def pawl_killed(path: Path, kills: int, seed: int, seconds: float) -> Report:
     return reported(path)
 
 
-def reported(path: Path) -> Report:
+def reported(path: Path, *run: str) -> Report:
+    """Return the report of the run that is named, else of the newest."""
     # Its exit code is the verdict on the figures.
-    argv = [*PAWL, "report", "-o", "json", "--config", str(path)]
+    argv = [*PAWL, "report", *run, "-o", "json", "--config", str(path)]
     return _decoded(subprocess.run(argv, stdout=subprocess.PIPE).stdout)
 
 
@@ -174,6 +176,7 @@ def figures(path: Path, told: Report) -> dict[str, Any]:
     made = restarts(config, told.start)
     journal = events(path) if told.plan else ()
     again = twice(journal)
+    early = [lane.before.worst_ms for lane in (new, kept) if lane.before and lane.before.worst_ms]
     return {
         "acknowledged writes lost": m.etcd.lost,
         "acknowledged writes": m.etcd.acked,
@@ -182,6 +185,7 @@ def figures(path: Path, told: Report) -> dict[str, Any]:
         "API requests failed, kept connections": kept.failed,
         "API requests": new.requests + kept.requests,
         "slowest API request (ms)": max(new.worst_ms or 0.0, kept.worst_ms or 0.0),
+        "slowest API request before a change (ms)": max(early, default=None),
         "API away, longest (s)": round(max(away, default=0.0), 1),
         "API away, in all (s)": round(sum(away), 1),
         "without one etcd member, in all (s)": round(sum(d.seconds for d in m.etcd.down), 1),

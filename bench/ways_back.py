@@ -1,0 +1,212 @@
+"""Take the nearest way back after each step that changes a cluster which kubeadm made.
+
+    python bench/ways_back.py                          # 3 control planes, 2 workers: over an hour
+    python bench/ways_back.py --control-planes 1
+    python bench/ways_back.py --after 'swap-node'      # only after steps whose name matches
+    python bench/ways_back.py --config pawl.yaml       # in a lab that is up, from where it stands
+
+Needs root. A lab of Kubernetes 1.36.0 and etcd 3.6.8 goes to 1.37.0 and 3.7.0 under the prober. The
+run gets Ctrl-C when a step has changed what runs; `pawl rollback --yes` follows, and a new plan,
+which runs one such step further. A way back has worked if it ends with exit code 0, every machine
+runs what it ran before that part of the plan, and no node or API server is left out of use.
+
+Prints a row for each way back when it has ended. Exits with 1 if one did not work.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from collections import Counter
+from contextlib import ExitStack
+from pathlib import Path
+
+import anyio
+from kubeadm import approved, reported
+from roll import PAWL, call
+
+from pawl import open_session, status
+from pawl.app.rollback import Found, find_back
+from pawl.model.actions import UpgradeAddOns
+from pawl.model.actions.action import Swap
+from pawl.model.facts import marks
+from pawl.model.facts.cluster import ClusterState
+from pawl.model.plan import Plan, decode
+from pawl.planning.etcd import coming_minor
+from pawl.report.report import Report
+
+SETTLES = 330.0
+"""Seconds until all runs again. A controller that has lost its Lease ends, and each time its
+kubelet waits twice as long before it starts it again, up to five minutes."""
+INTERRUPTED = 130
+HEAD = (
+    *("after", "way back", "worked", "seconds"),
+    *("writes lost", "API requests failed", "requests to `web` failed"),
+)
+Runs = dict[tuple[str, str], str]
+"""(component, machine) -> what it runs."""
+
+
+def runs(state: ClusterState) -> Runs:
+    """Return what runs where, and which nodes and API servers are in use."""
+    etcd = coming_minor(state)
+    return {
+        **{("etcd", m.host): f"{m.version} in {etcd} as {m.member_id}" for m in state.members},
+        **{
+            ("kube-apiserver", a.host): f"{a.version} as {a.emulation_version}"
+            for a in state.api_servers
+        },
+        **{("serves", a.host): str(state.serves(a.host)) for a in state.api_servers},
+        **{(c.component, c.host): str(c.version) for c in state.controllers},
+        **{("kubelet", n.name): str(n.kubelet) for n in state.nodes},
+        **{("kube-proxy", n.name): str(n.kube_proxy) for n in state.nodes},
+        **{("closed", n.name): str(marks.touched(n) or n.unschedulable) for n in state.nodes},
+        **{("add-on", a.workload): str(a.images) for a in state.add_ons},
+    }
+
+
+def seen(path: Path, wanted: Runs | None = None) -> Runs:
+    """Return what runs, as soon as all of it answers and is as wanted; else after `SETTLES`."""
+
+    async def read() -> ClusterState:
+        async with open_session(path) as session:
+            return await status(session)
+
+    end = time.monotonic() + SETTLES
+    while True:
+        state = anyio.run(read)
+        whole = not state.unread and all(c.healthy for c in state.controllers)
+        if (whole and wanted in (None, runs(state))) or time.monotonic() > end:
+            return runs(state)
+        time.sleep(2)
+
+
+def changes(plan: Plan) -> dict[str, str]:
+    """Return id -> name of each step that changes what runs. Names count where ids have a machine,
+    since the order of machines follows etcd's leader: "swap-etcd-member 3.7.0, 2"."""
+    counted: Counter[str] = Counter()
+    names = {}
+    for step in plan.steps:
+        if isinstance(step.action, Swap | UpgradeAddOns):
+            kind = f"{step.action.__struct_config__.tag} {step.id.split('/')[1]}"
+            counted[kind] += 1
+            names[step.id] = f"{kind}, {counted[kind]}"
+    return names
+
+
+def run_until(argv: list[str], step: str) -> None:
+    """Run a plan, and send Ctrl-C when this step is done."""
+    with subprocess.Popen([*argv, "-o", "json"], text=True, stdout=subprocess.PIPE) as run:
+        for line in run.stdout or ():
+            print(line, end="", file=sys.stderr)
+            event = json.loads(line)
+            if (event["event"], event.get("step")) == ("step-done", step):
+                run.send_signal(signal.SIGINT)
+    if run.returncode not in (0, INTERRUPTED):
+        raise subprocess.CalledProcessError(run.returncode, argv)
+
+
+def nearest(path: Path) -> Found:
+    """Return the way that `pawl rollback` takes now, and of which run."""
+
+    async def find() -> Found:
+        async with open_session(path) as session:
+            return await find_back(session)
+
+    return anyio.run(find)
+
+
+def noticed(*reports: Report) -> tuple[int, int, int]:
+    """Return acknowledged writes lost, API requests failed and requests to `web` failed."""
+    lost, failed = 0, Counter[str]()
+    for told in reports:
+        m = told.measured
+        if m is None or m.etcd is None or m.etcd.lost is None:
+            raise RuntimeError(f"not all was measured: {told.verdict.sentence}")
+        lost += m.etcd.lost
+        failed.update({lane.name: lane.failed for lane in m.lanes})
+    return lost, failed["api new"] + failed["api reused"], failed["service web"]
+
+
+def go_back(path: Path, name: str, found: Found, wanted: Runs) -> bool:
+    """Take the way, print its row, and return whether it led to what is wanted."""
+    argv = [*PAWL, "rollback", "--yes", "--config", str(path)]
+    code = subprocess.run(argv, stdout=sys.stderr).returncode
+    there, back, now = reported(path, found.run), reported(path), seen(path, wanted)
+    wrong = [f"exit code {code}"] if code else []
+    wrong += [
+        f"{' of '.join(key)} is {now.get(key)}, not {wanted.get(key)}"
+        for key in sorted(now.keys() | wanted.keys())
+        if now.get(key) != wanted.get(key)
+    ]
+    worked = f"no: {'; '.join(wrong)}" if wrong else "yes"
+    seconds = round(back.end - back.start)
+    row(name, found.taken.way.exit.name, worked, seconds, *noticed(there, back))
+    return not wrong
+
+
+def row(*cells: object) -> None:
+    print(f"| {' | '.join(map(str, cells))} |", flush=True)
+
+
+def there_and_back(path: Path, after: re.Pattern[str]) -> bool:
+    """Upgrade the cluster, and go back once after each change whose name matches; return whether
+    each way back worked. The first that did not is the last."""
+    row(*HEAD)
+    row(*["---"] * len(HEAD))
+    stood: dict[str, Runs] = {}
+    while True:
+        stood[""], argv = seen(path), approved(path)
+        plan = decode((path.parent / "plan.json").read_bytes())
+        names = changes(plan)
+        for step, name in names.items():
+            if name in stood:
+                continue
+            run_until(argv, step)
+            stood[name] = seen(path)
+            if after.search(name):
+                break
+        else:
+            subprocess.run(argv, check=True, stdout=sys.stderr)
+            return True
+        found = nearest(path)
+        way, ids = found.taken.way, ["", *(s.id for s in plan.steps)]
+        kept = [names[i] for i in ids[: ids.index(way.kept) + 1] if i in names]
+        wanted = stood[kept[-1] if kept else ""]
+        if "API servers stay" in way.exit.how:
+            wanted = wanted | {k: v for k, v in stood[name].items() if k[0] == "kube-apiserver"}
+        if not go_back(path, name, found, wanted):
+            return False
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--lab", default="bench", help="name of the lab that is raised")
+    parser.add_argument("--config", type=Path, help="of a lab that is up, and stays so")
+    parser.add_argument("--control-planes", type=int, default=3)
+    parser.add_argument("--workers", type=int, default=2)
+    parser.add_argument("--after", type=re.compile, default="", help="a regular expression")
+    given = parser.parse_args()
+    if os.geteuid() != 0:
+        parser.error("a lab needs root")
+    with ExitStack() as stack:
+        path = given.config
+        if path is None:
+            lab = ("--name", given.lab)
+            size = (f"--control-planes={given.control_planes}", f"--workers={given.workers}")
+            stack.callback(call, *PAWL, "lab", "down", *lab, quiet=True)
+            call(*PAWL, "lab", "up", *lab, "--layout", "kubeadm", *size, quiet=True)
+            path = Path(call(*PAWL, "lab", "config", *lab).strip())
+        return 0 if there_and_back(path, given.after) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
