@@ -48,7 +48,7 @@ _STATES: dict[str, ProcessState] = {
 _OF_PODS = ("tasks", "containers", "in-use", "images")
 """What facts.sh tells of static pods; all but the first only where that may have changed."""
 MOST = 4 << 20
-"""Bytes of a host's facts. The longest, a control plane's list of images, has 1 kB for each."""
+"""Bytes of a host's facts, of which a control plane's list of images is the longest."""
 DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers")
 
 
