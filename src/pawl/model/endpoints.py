@@ -11,8 +11,8 @@ _HOST = re.compile(r"[\w:][\w.:%-]{0,252}", re.ASCII)
 
 
 def is_host(text: str) -> bool:
-    """Return whether this has the letters of a host's name or IP address alone, and so means
-    nothing else to a shell or as a flag."""
+    """Return whether a text has only the characters of a host name or an IP address. Such a text
+    is no flag, and no command for a shell."""
     return bool(_HOST.fullmatch(text))
 
 

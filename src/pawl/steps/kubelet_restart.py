@@ -50,11 +50,11 @@ async def leave(ctx: Context, host: str, action: SwapNode) -> None:
 
 
 async def end_pods(ctx: Context, host: str, action: SwapNode) -> None:
-    """End the API server while the etcd member beside it still answers, and then that.
+    """End the API server while the etcd member beside it still answers; then end the member.
 
     Without its member, the writes that kept connections send during the server's shutdown delay
-    fail (3 to 5 each time). And a new kubelet that finds no API server leaves an old pod of etcd
-    until one is there, which then hangs for half a minute. Both were measured in the lab.
+    fail (3 to 5 each time). If only the API server is ended, the new kubelet replaces etcd's pod
+    late, and takes half a minute for it. Both were seen in the lab.
     """
     for name in action.ends_first(ctx.state):
         it = (await reachable(ctx, host)).of(name)

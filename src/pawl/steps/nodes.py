@@ -73,7 +73,8 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
             return left.note(name)
 
     async def leave() -> None:
-        if not ctx.state.installed(host, "kube-apiserver").by_pawl:  # else that was done
+        # Where pawl has ended the API server, an earlier attempt has run kubeadm already.
+        if not ctx.state.installed(host, "kube-apiserver").by_pawl:
             await configure(ctx, host, action)  # kubeadm asks the API through the balancer
         await kubelet_restart.leave(ctx, host, action)
         await kubelet_restart.end_pods(ctx, host, action)

@@ -269,9 +269,9 @@ def _owner(pod: PlacedPod) -> tuple[str, str]:
 def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str, str]:
     """Return node -> its host: by the node's name, else by its address.
 
-    A kubelet may report any address, and the host that it gets by it is restarted or removed for
-    it. So that counts only for a host that no other node claims and that is a worker alone; for a
-    control plane if the node has that label, which no kubelet may set.
+    A kubelet may report any address, and pawl restarts or removes a node's host. So an address
+    counts only where no other node claims that host, and the host has no role but worker, or is a
+    control plane and the node has the label of one, which no kubelet may set.
     """
     by_name = {h.node_name: h.name for h in hosts}
     by_address = {h.address: h for h in hosts}

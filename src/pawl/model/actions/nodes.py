@@ -144,8 +144,11 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
         return () if same else self.restarts
 
     def ends_first(self, state: ClusterState) -> tuple[str, ...]:
-        """Return the pods that pawl ends before the kubelet changes, which would end them at once:
-        API server, then etcd. Beside an only server none: it would be away for longer."""
+        """Return the pods that pawl ends before the kubelet changes: API server, then etcd.
+
+        The new kubelet would end both at once. With a single API server pawl ends none, because
+        the API would be away for longer.
+        """
         pods = ("kube-apiserver", "etcd")
         return pods if {*pods} <= {*self.started_anew} and len(state.api_servers) > 1 else ()
 
