@@ -184,6 +184,17 @@ def test_a_bug_in_pawl_is_no_finding_either(capsys: pytest.CaptureFixture[str]) 
     assert "bug in pawl" in said
 
 
+def test_a_crash_in_a_library_says_where_it_was(tmp_path: Path) -> None:
+    code = (
+        "import ctypes; from pawl.cli.main import main; main(['x'], lambda _: ctypes.string_at(0))"
+    )
+    done = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, check=False, cwd=tmp_path
+    )
+    assert "Segmentation fault" in done.stderr
+    assert "in string_at" in done.stderr
+
+
 def test_an_object_that_is_nested_as_deep_as_the_api_allows_ends_no_command() -> None:
     code = (
         "import msgspec; from pawl.cli.main import main; "

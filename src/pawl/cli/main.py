@@ -6,6 +6,7 @@ Exit codes are stable, and stand in `exit_codes`.
 from __future__ import annotations
 
 import errno
+import faulthandler
 import io
 import os
 import re
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 """What a full or broken disk says of a stream, which has no name to tell."""
+
+_STANDARD_ERROR = 2
 
 AGAIN = 5.0
 """Seconds in which a command that is stopped closes what it has open."""
@@ -64,6 +67,8 @@ def main(
     `answer` does what the words ask for, and returns the exit code (default: pawl's commands).
     """
     _ready_output()
+    if not faulthandler.is_enabled():
+        faulthandler.enable(_STANDARD_ERROR)  # a crash in a library's C code says where it was
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGALRM):
         if signal.getsignal(number) is signal.SIG_DFL:  # under nohup SIGHUP is ignored
             with suppress(ValueError):  # called in a thread, where no signal arrives

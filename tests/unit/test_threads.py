@@ -1,0 +1,44 @@
+"""pawl decodes in several threads at once: what hosts tell, its cache, the journals of a fleet."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+FIRST_USE = """
+import threading
+import msgspec
+
+begun, decoded = threading.Event(), threading.Event()
+
+def held_up():
+    if not begun.is_set():
+        begun.set()
+        decoded.wait()
+    return int
+
+class Inner(msgspec.Struct):
+    number: "held_up()"
+
+class Outer(msgspec.Struct):
+    inner: Inner
+
+def decode():
+    print(msgspec.json.decode(b'{"inner": {"number": 1}}', type=Outer).inner.number)
+
+first = threading.Thread(target=decode)
+first.start()
+begun.wait()
+threading.Timer(1, decoded.set).start()
+decode()
+first.join()
+"""
+"""One thread stands still while msgspec reads a type's annotations; another decodes that type."""
+
+
+def test_two_threads_may_be_the_first_to_decode_a_type() -> None:
+    """With msgspec 0.22 this ends in a segmentation fault."""
+    done = subprocess.run(
+        [sys.executable, "-c", FIRST_USE], capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, done.stdout.split()) == (0, ["1", "1"]), done.stderr
