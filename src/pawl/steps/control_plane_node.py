@@ -17,7 +17,6 @@ from functools import partial
 from pawl.engine.concurrent import gather
 from pawl.engine.context import Context, Interrupted
 from pawl.model.actions import SwapControlPlaneNode
-from pawl.model.actions.controllers import CONTROLLERS
 from pawl.model.binaries import Place
 from pawl.model.errors import StepFailed
 from pawl.model.facts import etcd_flags, flags
@@ -26,8 +25,6 @@ from pawl.model.plural import counted
 from pawl.steps import (
     api_server,
     component,
-    controllers,
-    etcd_health,
     kubelet_restart,
     nodes,
     programs,
@@ -56,7 +53,7 @@ async def swap_control_plane_node(action: SwapControlPlaneNode, ctx: Context) ->
         if (await reachable(ctx, host)).of("kubelet").chosen != action.target:
             # The kubelet that runs goes on until it is stopped: no pod is away while dpkg works.
             await component.switch(ctx, host, "kubelet", action.target)
-        await _end_pods(ctx, action)
+        await kubelet_restart.end_pods(ctx, host, action.restarts)
         wanted: dict[str, component.Flags] = {
             api_server.COMPONENT: partial(flags.with_emulation, minor=""),
             "etcd": partial(etcd_flags.next_start, etcd_target, members),
@@ -65,7 +62,7 @@ async def swap_control_plane_node(action: SwapControlPlaneNode, ctx: Context) ->
 
     async def goes_back() -> None:
         await _lay_images(ctx, action)
-        await _end_pods(ctx, action)
+        await kubelet_restart.end_pods(ctx, host, action.restarts)
         wanted: dict[str, component.Flags] = {
             api_server.COMPONENT: partial(flags.with_emulation, minor=emulated),
             "etcd": partial(etcd_flags.as_before, etcd.version, etcd.flags),
@@ -86,7 +83,7 @@ async def swap_control_plane_node(action: SwapControlPlaneNode, ctx: Context) ->
                 parts=NODES | kubelet_restart.PARTS,
                 seconds=ctx.timeouts.node_ready,
                 leave=leave,
-                started=partial(_start_pods, ctx, action),
+                started=partial(kubelet_restart.start_pods, ctx, host, action.restarts),
                 goes_back=goes_back,
             ),
         )
@@ -122,30 +119,6 @@ async def _lay_images(ctx: Context, action: SwapControlPlaneNode) -> None:
             await staging.lay_again(ctx, place)
 
 
-async def _end_pods(ctx: Context, action: SwapControlPlaneNode) -> None:
-    """End the static pods that run, whoever needs others first."""
-    host = action.host
-
-    async def end(name: str) -> None:
-        it = (await reachable(ctx, host)).of(name)
-        if it.state in ("down", "failed"):
-            return
-        why = None if name in CONTROLLERS else kubelet_restart.must_run(ctx, host, (name,))
-        await component.stop(ctx, host, name, it.version, why, kubelet_restart.PARTS)
-        if name in CONTROLLERS:
-            await controllers.free_lease(ctx, name, host, [])
-
-    for turn in reversed(_turns(action)):
-        await gather(end, turn)
-
-
-def _turns(action: SwapControlPlaneNode) -> list[list[str]]:
-    """Return the static pods, each after those that it needs. Controllers need none of each
-    other."""
-    alone = [[name] for name in action.restarts if name not in CONTROLLERS]
-    return [*alone, [name for name in action.restarts if name in CONTROLLERS]]
-
-
 async def _choose(
     ctx: Context,
     action: SwapControlPlaneNode,
@@ -162,39 +135,8 @@ async def _choose(
             await component.set_flags(ctx, found, name, wanted[name])
 
 
-async def _start_pods(ctx: Context, action: SwapControlPlaneNode) -> None:
-    """Start each static pod, and wait until it is healthy before the next one needs it."""
-    host = action.host
-
-    async def start(name: str) -> None:
-        found = await reachable(ctx, host)
-        if not found.of(name).up:
-            await component.start(ctx, host, name)
-        await ctx.until(
-            partial(_sick, host, name),
-            host,
-            seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
-            stop=component.fell(found, name),
-            parts=kubelet_restart.PARTS,
-        )
-
-    for turn in _turns(action):
-        await gather(start, turn)
-
-
 def _whole(action: SwapControlPlaneNode, version: str, state: ClusterState) -> str:
     """Return why the machine is not complete again with a kubelet of this version."""
-    sick = (_sick(action.host, name, state) for name in action.restarts)
-    return nodes.node_at(action.node, version, state) or next(filter(None, sick), "")
-
-
-def _sick(host: str, name: str, state: ClusterState) -> str:
-    if name == "etcd":
-        return etcd_health.not_healthy(host, state)
-    if name == api_server.COMPONENT:
-        server = state.api_server(host)
-        well = server is not None and server.ready
-    else:
-        controller = state.controller(name, host)
-        well = controller is not None and controller.healthy
-    return "" if well else f"{name} on {host} is not healthy yet."
+    return nodes.node_at(action.node, version, state) or kubelet_restart.sick(
+        action.host, action.restarts, state
+    )

@@ -12,13 +12,15 @@ from collections.abc import Collection
 from contextlib import suppress
 from functools import partial
 
+from pawl.engine.concurrent import gather
 from pawl.engine.context import Context, Why
 from pawl.model.actions import SwapNode
+from pawl.model.actions.controllers import CONTROLLERS
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.ports.observer import Part
-from pawl.steps import api_server, etcd_health
-from pawl.steps.component import Untouched, start, stop
+from pawl.steps import api_server, controllers, etcd_health
+from pawl.steps.component import Untouched, fell, start, stop
 from pawl.steps.reachability import reachable
 
 PARTS: frozenset[Part] = api_server.SERVING | etcd_health.ETCD
@@ -49,29 +51,50 @@ async def leave(ctx: Context, host: str, action: SwapNode) -> None:
         raise Untouched(str(error)) from error
 
 
-async def end_pods(ctx: Context, host: str, action: SwapNode) -> None:
-    """End the API server while the etcd member beside it still answers; then end the member.
+async def end_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
+    """End those of these static pods that run: controllers, then the API server, then etcd.
 
     Without its member, the writes that kept connections send during the server's shutdown delay
     fail (3 to 5 each time). If only the API server is ended, the new kubelet replaces etcd's pod
     late, and takes half a minute for it. Both were seen in the lab.
     """
-    for name in action.ends_first(ctx.state):
+
+    async def end(name: str) -> None:
         it = (await reachable(ctx, host)).of(name)
-        if it.up:
-            await stop(ctx, host, name, it.version, must_run(ctx, host, (name,)), PARTS)
+        if it.state in ("down", "failed"):
+            return
+        why = None if name in CONTROLLERS else must_run(ctx, host, (name,))
+        await stop(ctx, host, name, it.version, why, PARTS)
+        if name in CONTROLLERS:
+            await controllers.free_lease(ctx, name, host, [])
+
+    for turn in reversed(_turns(pods)):
+        await gather(end, turn)
 
 
-async def start_pods(ctx: Context, host: str, action: SwapNode) -> None:
-    """Start what `end_pods` has ended: the API server once its member is healthy."""
-    if not action.ends_first(ctx.state):
-        return
-    if (await reachable(ctx, host)).of("etcd").by_pawl:
-        await start(ctx, host, "etcd")
-    if (await reachable(ctx, host)).of(api_server.COMPONENT).by_pawl:
-        sick = partial(etcd_health.not_healthy, host)
-        await ctx.until(sick, host, seconds=ctx.timeouts.member_healthy, parts=PARTS)
-        await start(ctx, host, api_server.COMPONENT)
+async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
+    """Start these static pods, and wait until each is healthy before the next one needs it."""
+
+    async def begin(name: str) -> None:
+        found = await reachable(ctx, host)
+        if not found.of(name).up:
+            await start(ctx, host, name)
+        await ctx.until(
+            partial(sick, host, (name,)),
+            host,
+            seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
+            stop=fell(found, name),
+            parts=PARTS,
+        )
+
+    for turn in _turns(pods):
+        await gather(begin, turn)
+
+
+def _turns(pods: Collection[str]) -> list[list[str]]:
+    """Return static pods in groups, each after those that it needs."""
+    turns = (("etcd",), (api_server.COMPONENT,), CONTROLLERS)
+    return [[name for name in turn if name in pods] for turn in turns]
 
 
 def must_run(ctx: Context, host: str, components: Collection[str]) -> Why:
@@ -105,7 +128,7 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
                 return f"{component} on {host} is {it.state or 'gone'}."
             if it.since < kubelet and ctx.now() - began < SETTLED:
                 return f"the kubelet on {host} may start {component} anew yet."
-        return _sick(host, action, state)
+        return sick(host, [c for c in action.restarts if c not in CONTROLLERS], state)
 
     await ctx.until(
         why,
@@ -120,10 +143,16 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
         await api_server.enter_balancer(ctx, host)
 
 
-def _sick(host: str, action: SwapNode, state: ClusterState) -> str:
-    if "etcd" in action.restarts and (told := etcd_health.not_healthy(host, state)):
-        return told
-    server = state.api_server(host)
-    if api_server.COMPONENT in action.restarts and not (server and server.ready):
-        return f"API server {host} is not ready yet."
+def sick(host: str, pods: Collection[str], state: ClusterState) -> str:
+    """Return why one of these static pods of a host is not healthy; "" where all are."""
+    for name in pods:
+        if name == "etcd":
+            if told := etcd_health.not_healthy(host, state):
+                return told
+        elif name == api_server.COMPONENT:
+            server = state.api_server(host)
+            if not (server and server.ready):
+                return f"API server {host} is not ready yet."
+        elif not ((controller := state.controller(name, host)) and controller.healthy):
+            return f"{name} on {host} is not healthy yet."
     return ""

@@ -65,6 +65,7 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
         raise StepFailed(f"node {name} is gone from the cluster: make a new plan.")
     host = host_of(node, name)
     found = await reachable(ctx, host)
+    ends_first = action.ends_first(ctx.state)
     if _still_old(ctx, action, found.of("kubelet").chosen, host):
         try:
             if action.drain:
@@ -77,7 +78,7 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
         if not ctx.state.installed(host, "kube-apiserver").by_pawl:
             await configure(ctx, host, action)  # kubeadm asks the API through the balancer
         await kubelet_restart.leave(ctx, host, action)
-        await kubelet_restart.end_pods(ctx, host, action)
+        await kubelet_restart.end_pods(ctx, host, ends_first)
 
     try:
         await component.perform(
@@ -93,7 +94,7 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
                 parts=NODES | kubelet_restart.PARTS if action.restarts else NODES,
                 seconds=ctx.timeouts.node_ready,
                 leave=leave,
-                started=partial(kubelet_restart.start_pods, ctx, host, action),
+                started=partial(kubelet_restart.start_pods, ctx, host, ends_first),
                 must_run=kubelet_restart.must_run(ctx, host, action.restarts)
                 if action.restarts
                 else None,
