@@ -63,7 +63,7 @@ def balancer(out: str) -> None:
 READ: dict[str, Callable[[str], object]] = {
     "facts": lambda out: reader.parse(HOST, out, LayoutConfig(), 0.0, 1.0),
     "in use": in_use,
-    "survey": survey.parse,
+    "survey": lambda out: survey.parse("w-1", out),
     "balancer": balancer,
     "connections": lambda out: conntrack.parse(out, "w-1"),
     "sockets": lambda out: conntrack.sockets(out, "w-1"),

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec import field
 
 from pawl.model.facts.cluster import Apart, Taint
+from pawl.workloads.facts import CONTROL_PLANE
 from pawl.workloads.object_parts import (
     Api,
     ConditionPart,
@@ -380,6 +381,11 @@ class NodePart(Api, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: NodeSpecPart = NodeSpecPart()
     status: NodeStatusPart = NodeStatusPart()
+
+    @property
+    def control_plane(self) -> bool:
+        """Return whether it has the label of a control plane, which no kubelet may set."""
+        return any(label in (self.metadata.labels or {}) for label in CONTROL_PLANE)
 
     @property
     def apart(self) -> Apart:

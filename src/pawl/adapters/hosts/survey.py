@@ -30,11 +30,16 @@ async def survey(
     ran = await connections.run(host, argv, timeout=seconds, stdin=SCRIPT)
     if not ran.out.rstrip().endswith("\nend"):
         raise Unreachable(f"{host} did not finish telling what it runs: {ran.said[-300:]}")
-    return parse(ran.out)
+    return parse(host, ran.out)
 
 
-def parse(out: str) -> HostSeen:
+def parse(host: str, out: str) -> HostSeen:
     """Return the script's lines as facts. Raises `Unreachable` where they are none."""
+    with answer_of(host):
+        return _seen(out)
+
+
+def _seen(out: str) -> HostSeen:
     single: dict[str, str] = {}
     addresses: list[str] = []
     programs: dict[str, dict[str, ProgramSeen]] = defaultdict(dict)  # by component and unit
@@ -86,8 +91,7 @@ def parse(out: str) -> HostSeen:
 
 
 def _text(data: str) -> str:
-    with answer_of("it"):
-        return base64.b64decode(data).decode("utf-8", "replace")
+    return base64.b64decode(data).decode("utf-8", "replace")
 
 
 def _flags(manifest: str, component: str) -> tuple[str, ...]:

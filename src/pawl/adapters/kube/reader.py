@@ -29,7 +29,6 @@ from pawl.model.facts.cluster import (
 from pawl.model.settings.machines import HostConfig
 from pawl.model.version import reported
 from pawl.ports.lease import LEASES
-from pawl.workloads.facts import CONTROL_PLANE
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.objects import (
     BudgetPart,
@@ -271,18 +270,17 @@ def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str
 
     A kubelet may report any address, and pawl restarts or removes a node's host. So an address
     counts only where no other node claims that host, and the host has no role but worker, or is a
-    control plane and the node has the label of one, which no kubelet may set.
+    control plane and the node has the label of one.
     """
     by_name = {h.node_name: h.name for h in hosts}
     by_address = {h.address: h for h in hosts}
 
     def claimed(node: NodePart) -> str:
-        plane = any(label in (node.metadata.labels or {}) for label in CONTROL_PLANE)
         there = (by_address.get(a.address) for a in node.status.addresses or ())
         found = (
             h.name
             for h in there
-            if h and (h.roles == ("worker",) or (plane and "control-plane" in h.roles))
+            if h and (h.roles == ("worker",) or (node.control_plane and "control-plane" in h.roles))
         )
         return by_name.get(node.metadata.name) or next(found, "")
 

@@ -9,7 +9,6 @@ from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.port import ApiKube
 from pawl.model.endpoints import is_host, with_port
 from pawl.model.facts.survey import ApiSeen, NodeSeen
-from pawl.workloads.facts import CONTROL_PLANE
 from pawl.workloads.objects import NodePart
 
 
@@ -40,7 +39,7 @@ def _node(node: NodePart) -> NodeSeen:
     return NodeSeen(
         name=node.metadata.name,
         address=by_type.get("InternalIP") or by_type.get("ExternalIP") or node.metadata.name,
-        control_plane=any(label in labels for label in CONTROL_PLANE),
+        control_plane=node.control_plane,
         kubelet=node.status.node_info.kubelet,
         os_image=node.status.node_info.os_image,
         marks={**annotations, **labels},
