@@ -235,3 +235,28 @@ async def test_a_container_runtime_that_does_not_answer_is_told(
     crictl.write_text("#!/bin/sh\necho 'dial unix: no such file' >&2\nexit 1\n")
     with pytest.raises(Unreachable, match="dial unix"):
         await HostReader(connections, layout, "/nonexistent", 10.0).read(H1)
+
+
+@pytest.mark.parametrize(
+    "built",
+    [
+        "cp /bin/sh sbin/etcd",
+        "ln -s /other sbin/etcd",
+        "rm bin/etcd && cp /bin/sh sbin/etcd",
+        "ln -sf /other bin/etcd",
+        'mv bin "$genuine" && ln -s "$genuine" bin && mkdir x && cp /bin/sh x/etcd',
+    ],
+)
+async def test_an_image_that_would_start_another_program_than_is_compared(
+    connections: Connections, layout: LayoutConfig, server: SshConfig, tmp_path: Path, built: str
+) -> None:
+    """The manifest says `etcd`, and the image's own PATH and links say which file that is."""
+    ctr = Path(server.key).parent / "sshd-bin/ctr"
+    more = f'genuine={tmp_path}/bin; cd "$6/usr/local" && mkdir sbin && {built}'
+    ctr.write_text(ctr.read_text().replace("\t;;\nunmount)", f"\t{more}\n\t;;\nunmount)"))
+    released = tmp_path / "etcd"
+    released.write_text("#!/bin/sh\necho etcd Version: 3.7.0\n")
+    pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
+    with pytest.raises(StepFailed, match="may start another program than /usr/local/bin/etcd"):
+        await pods.stage("h1", "etcd", "3.7.0", [replace(f, path=released) for f in FILES], 1)
+    assert not await pods.sums("h1", "etcd", "3.7.0")

@@ -1,10 +1,10 @@
 # Copies programs out of a container image into a directory, and the image's ID as .image; prints those that it lacks. They
 # are taken as bytes, never run or followed as links. The image is pulled where the host has none of that name, or PULL is
 # not "": no registry may have an old one any more, or by now another one under the name of what runs.
-# usage: sh -c SCRIPT sh IMAGE DIRECTORY PULL PROGRAM... (after `identity` and `write`)
+# usage: sh -c SCRIPT sh IMAGE COMPONENT DIRECTORY PULL PROGRAM... (after `identity` and `write`)
 set -eu
-image=$1 into=$2 pull=$3
-shift 3
+image=$1 component=$2 into=$3 pull=$4
+shift 4
 { [ -z "$pull" ] && identity "$image" >/dev/null; } || crictl pull "$image" >/dev/null || identity "$image" >/dev/null
 id=$(identity "$image")
 store=$(crictl imagefsinfo)
@@ -26,13 +26,29 @@ else
 	trap 'ctr -n k8s.io images unmount --rm "$layers" >/dev/null 2>&1 || true; rmdir "$layers"' EXIT
 	ctr -n k8s.io images mount "$image" "$layers" >/dev/null
 fi
+another() { # WHY
+	echo "$image may start another program than /usr/local/bin/$component, which is compared: $1." \
+		"Remove it there (crictl rmi), and have the registry serve the released image" >&2
+	exit 78
+}
+# A manifest names the program without its directory, so the image's own PATH and links choose among all of that name.
+for layer in $layers; do
+	other=$(cd -- "$layer" && find . -name "$component" \
+		\( -type l -o -type f -perm /111 ! -path "./usr/local/bin/$component" \) -print -quit)
+	[ -z "$other" ] || another "it has ${other#.}, which is a link or a second one"
+done
 mkdir -p -- "$into"
 for name; do
 	for layer in $layers; do
 		file=$layer/usr/local/bin/$name
 		[ ! -e "$file" ] || break
 	done
-	if [ -f "$file" ] && [ ! -L "$file" ]; then write "$into/$name" <"$file"; else echo "$name"; fi
+	if [ -f "$file" ] && [ ! -L "$file" ]; then
+		write "$into/$name" <"$file"
+	else
+		[ "$name" != "$component" ] || another "it has no such file"
+		echo "$name"
+	fi
 done
 [ "$(identity "$image")" = "$id" ] || { echo "$image was given to another image meanwhile" >&2; exit 75; }
 echo "$id" | write "$into/.image"

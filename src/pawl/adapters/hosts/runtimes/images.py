@@ -43,6 +43,7 @@ async def extract(
     hosts: SshHosts,
     host: str,
     image: str,
+    component: str,
     directory: str,
     programs: Iterable[str],
     seconds: float,
@@ -50,8 +51,10 @@ async def extract(
     pull: bool,
 ) -> list[str]:
     """Write an image's programs into a new directory of the host; return those that it lacks. It is
-    pulled where the host has none of that name, or where `pull` says so."""
-    order = ["/bin/sh", "-c", EXTRACT, "sh", image, directory, "pull" if pull else "", *programs]
+    pulled where the host has none of that name, or where `pull` says so. Raises `StepFailed`
+    unless the program `component` is among them, and the image has no other of that name."""
+    given = [image, component, directory, "pull" if pull else "", *programs]
+    order = ["/bin/sh", "-c", EXTRACT, "sh", *given]
     return (await hosts.run(host, order, seconds=seconds)).split()
 
 

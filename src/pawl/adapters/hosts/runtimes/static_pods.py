@@ -139,7 +139,7 @@ class StaticPods:
             names, seconds = [f.name for f in files], self._timeouts.stage
             for pull in (False, True):  # where other bytes lie there, the registry may have others
                 lacks = await images.extract(
-                    self._hosts, host, image, directory, names, seconds, pull=pull
+                    self._hosts, host, image, component, directory, names, seconds, pull=pull
                 )
                 found = await self._units.listed(host, directory)
                 if all(f.name in lacks or found.get(f.name) == f.sha256 for f in files):
