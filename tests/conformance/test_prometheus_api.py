@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import json
 import ssl
 import threading
@@ -206,6 +207,27 @@ def test_a_server_that_is_not_there_or_silent(server: Server) -> None:
     release.set()
     with pytest.raises(Unreachable, match="cannot be reached"):
         ask("http://127.0.0.1:1", lambda m: m.query("up", 0.0))
+
+
+def test_a_server_that_answers_drop_by_drop_is_given_up() -> None:
+    """No look of the gates ended, so the run neither paused nor told anybody."""
+
+    async def drip(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(OSError), contextlib.closing(writer):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 500\r\n\r\n")
+            for _ in range(500):
+                writer.write(b" ")
+                await writer.drain()
+                await asyncio.sleep(0.02)
+
+    async def go() -> None:
+        async with await asyncio.start_server(drip, "127.0.0.1", 0) as server:
+            url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            await asyncio.to_thread(ask, url, lambda m: m.query("up", 0.0), 0.5)
+
+    with pytest.raises(Unreachable, match=r"did not answer within 0.5 s"):
+        asyncio.run(go())
 
 
 def test_tls_with_a_token_that_is_rotated(tmp_path: Path) -> None:

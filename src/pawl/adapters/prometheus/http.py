@@ -15,6 +15,7 @@ from email.utils import parsedate_to_datetime
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import anyio
 import httpx2
 
 from pawl.adapters.bounded import whole
@@ -76,15 +77,16 @@ class Http:
             headers["Content-Type"] = "application/json"
         asked = self._clock()
         try:
-            response = await whole(
-                self._client,
-                method,
-                f"{self.url}{path}",
-                data=form,
-                content=body,
-                headers=headers,
-            )
-        except httpx2.TimeoutException as error:
+            with anyio.fail_after(self._config.timeout):  # the client's own is for each piece
+                response = await whole(
+                    self._client,
+                    method,
+                    f"{self.url}{path}",
+                    data=form,
+                    content=body,
+                    headers=headers,
+                )
+        except (TimeoutError, httpx2.TimeoutException) as error:
             raise Unreachable(
                 f"{self.who} at {self.url} did not answer within {self._config.timeout:g} s"
             ) from error
