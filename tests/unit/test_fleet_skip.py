@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 import time
+from contextlib import closing, suppress
 from pathlib import Path
 
 import anyio
@@ -10,11 +12,12 @@ import pytest
 import yaml
 
 from pawl.adapters.config.fleet import load_fleet
+from pawl.app.fleet.approve import waiting
 from pawl.app.fleet.members import followed, members
 from pawl.cli.main import main
 from pawl.fleet.calendar import calendar
-from pawl.fleet.decide import Begin, Member, decide
-from pawl.model.errors import ConfigError
+from pawl.fleet.decide import Begin, Member, Wait, decide
+from pawl.model.errors import ConfigError, JournalLost
 from pawl.model.settings.fleet import Fleet, Wave
 from pawl.model.settings.schedule import Schedule
 from pawl.web.board import Board
@@ -152,3 +155,26 @@ def test_a_skipped_cluster_that_nobody_knows_is_a_mistake(tmp_path: Path) -> Non
     Site(tmp_path, "dev-old").planned().approved()
     with pytest.raises(ConfigError, match="skip: no cluster is named `dev-od`"):
         anyio.run(read, load_fleet(fleet_file(tmp_path, "dev-od")))
+
+
+@pytest.mark.parametrize("lost", ["an entry", "the plan"])
+def test_a_damaged_run_that_has_landed_holds_nobody_once_it_is_skipped(
+    tmp_path: Path, lost: str
+) -> None:
+    """Only its report reads all of it. Nor does it keep plans of others from being approved."""
+    old = Site(tmp_path, "dev-old").has_run()
+    prod = Site(tmp_path, "prod-1").planned()
+    with closing(sqlite3.connect(old.state / "journal.db")) as db:
+        db.executescript(
+            "DROP TRIGGER events_keep; UPDATE events SET body = '{' WHERE id = 4"
+            if lost == "an entry"
+            else "DROP TRIGGER plans_stay; DELETE FROM plans"
+        )
+    fleet = load_fleet(fleet_file(tmp_path))
+    found = anyio.run(waiting, fleet, fleet.waves[1], ["plan"])
+    assert [each.plan for each in found.plans] == [prod.plan]
+    prod.approved()
+    with suppress(JournalLost):
+        assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], Wait)
+    fleet = load_fleet(fleet_file(tmp_path, "dev-old"))
+    assert isinstance(decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"], Begin)

@@ -78,6 +78,11 @@ async def members(
         await checkpoint()  # the page is answered meanwhile
         try:
             member, plan = _member(cluster, wave, fleet, now)
+            if (member.landed or member).done and not member.skipped:
+                run = cluster.view.run
+                if run not in landed:
+                    landed[run] = await to_thread.run_sync(_against, cluster.path, run)
+                done[cluster.name] = run
         except PawlError as error:
             member, plan = _gone(cluster, wave, fleet.skips(cluster.name)), None
             if not member.skipped:
@@ -87,11 +92,6 @@ async def members(
                 member = replace(member, begun=now, failed="Its journal cannot be read.")
         missing = cluster.completed(cluster.mistake or member.missing)
         found.append(replace(member, missing=missing, failed=cluster.completed(member.failed)))
-        run = cluster.view.run
-        if (member.landed or member).done:
-            if run not in landed:
-                landed[run] = await to_thread.run_sync(_against, cluster.path, run)
-            done[cluster.name] = run
         if plan is not None and not (cluster.mistake or member.skipped):
             plans[cluster.name] = plan
     for name in (s.cluster for s in fleet.skip if s.cluster not in {c.name for c in clusters}):

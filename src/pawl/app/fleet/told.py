@@ -111,9 +111,13 @@ class Told:
         return self._seconds[plan.digest]
 
     def plan(self, digest: str) -> Plan:
-        """Return a plan of the journal. Keeps the last two: the newest, and that of the run."""
+        """Return a plan of the journal. Keeps the last two: the newest, and that of the run.
+        Raises PawlError for one that is not there, or cannot be used."""
         if digest not in self._plans:
             over = digest == self.view.plan and self.view.outcome in ENDED
-            found = self._journal.plan(digest, past=over)
+            try:
+                found = self._journal.plan(digest, past=over)
+            except KeyError:
+                raise PawlError(f"plan {digest[:12]} is not in its journal.") from None
             self._plans = {digest: found, **dict(list(self._plans.items())[:1])}
         return self._plans[digest]
