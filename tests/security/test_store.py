@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import socket
 import threading
+import zlib
+from pathlib import Path
+from typing import Any
 
 import pytest
 
+from pawl.adapters.store.fleet_prober import AT_ONCE, FleetProber
 from pawl.adapters.store.postgres import Database
 from pawl.model.errors import PawlError
+from pawl.web.noticed import Noticed
+from support_clusters import cluster, config
 
 NO_TLS = b"N"
 """What a server answers that has none, or somebody on the way who wants to read along."""
@@ -46,3 +52,25 @@ def test_a_database_that_cannot_prove_itself_is_told_nothing() -> None:
 )
 def test_who_writes_the_address_may_ask_for_less(store: str, mode: str | None) -> None:
     assert Database(store)._settings.get("sslmode") == mode
+
+
+class Holds:
+    """A database with one piece of what a prober has measured."""
+
+    def __init__(self, piece: bytes) -> None:
+        self._piece = piece
+
+    def ask(self, query: str, *_: object) -> list[Any]:
+        return [("probe-1", 100)] if query.startswith("SELECT source") else [(0, self._piece)]
+
+
+@pytest.mark.parametrize(
+    "piece", [b"damaged", zlib.compress(b"\n" * (AT_ONCE + 1))], ids=["damaged", "too long"]
+)
+def test_measurements_that_no_prober_has_written_stop_no_page(tmp_path: Path, piece: bytes) -> None:
+    """It had ended the looking at all clusters. A megabyte there can be a gigabyte unpacked."""
+    database: Any = Holds(piece)
+    prober = FleetProber(config(cluster()), tmp_path, database, "shop")
+    assert not Noticed(prober).read()
+    with pytest.raises(PawlError, match="measured of shop is damaged"):
+        prober.read("probe-1", 0, 100)

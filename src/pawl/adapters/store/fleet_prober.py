@@ -68,7 +68,7 @@ class FleetProber(ProberProcess):
             since,
             since + most,
         )
-        data = b"".join(zlib.decompress(lines) for _, lines in rows)
+        data = b"".join(self._unpacked(lines) for _, lines in rows)
         return data[since - rows[0][0] :] if rows else b""
 
     def records(self, start: float, end: float) -> Iterator[evidence.AnyRecord]:
@@ -94,7 +94,19 @@ class FleetProber(ProberProcess):
             until,
         ):
             for until, lines in rows:  # noqa: B007
-                yield from zlib.decompress(lines).splitlines()
+                yield from self._unpacked(lines).splitlines()
+
+    def _unpacked(self, piece: bytes) -> bytes:
+        """Return the lines of one row. Raises PawlError for what no prober has written."""
+        unpacker = zlib.decompressobj()
+        with contextlib.suppress(zlib.error):
+            lines = unpacker.decompress(piece, AT_ONCE + 1)
+            if unpacker.eof and len(lines) <= AT_ONCE:
+                return lines
+        raise PawlError(
+            f"what was measured of {self._cluster} is damaged in the journal {self._database}: "
+            "delete this cluster's rows of pawl.probes, which only reports need."
+        )
 
     def _forget(self) -> None:
         """Delete what is too old by the server's clock: it is that of all clusters."""
