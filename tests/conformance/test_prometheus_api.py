@@ -275,6 +275,14 @@ def test_a_secret_is_not_sent_in_the_clear(tmp_path: Path, secret: str) -> None:
         Http("Prometheus", config.url, config)
 
 
+def test_a_token_that_cannot_be_sent_is_not_told(server: Server, tmp_path: Path) -> None:
+    """Errors reach the journal, the page and chats. `base64` breaks its lines, for one."""
+    (tmp_path / "token").write_text("s3cret\nmore\n")
+    with pytest.raises(Unreachable, match="line break") as caught:
+        ask(server.url, lambda m: m.query("up", 0.0), token_file=str(tmp_path / "token"))
+    assert "s3cret" not in str(caught.value)
+
+
 def test_rules_from_files(tmp_path: Path) -> None:
     (tmp_path / "mixin.yaml").write_text(
         "groups:\n- name: a\n  rules:\n"

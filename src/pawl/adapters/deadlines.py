@@ -34,6 +34,8 @@ def cause(error: BaseException, late: str = "") -> str:
     what to say of an error without words, which is how libraries raise an expired deadline."""
     if late and not str(error):
         return late
+    if isinstance(error, httpx2.LocalProtocolError):  # its words quote the header, token and all
+        return "the request cannot be written in HTTP; has its token a line break?"
     first: BaseException | None = error
     while first is not None:
         if isinstance(first, ssl.SSLCertVerificationError):
