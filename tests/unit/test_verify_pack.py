@@ -154,7 +154,8 @@ def script(directory: Path, text: str) -> None:
 
 def end_of(directory: Path, text: str, timeout: float = 10.0) -> Ended:
     script(directory, text)
-    return asyncio.run(commands.run(("./check.sh", "a b"), directory, {"WORD": "w"}, timeout))
+    command = ("./check.sh", "a b")
+    return asyncio.run(commands.run(command, directory, {"WORD": "w"}, timeout, grace=1.0))
 
 
 def test_a_command_gets_its_words_its_place_and_its_environment(tmp_path: Path) -> None:
@@ -170,9 +171,12 @@ def test_only_the_last_output_is_kept(tmp_path: Path) -> None:
     assert ended.output.endswith("line 2999")
 
 
-def test_at_its_timeout_a_command_is_ended_with_all_its_children(tmp_path: Path) -> None:
+@pytest.mark.parametrize("starts", ["sleep 60", "(trap '' TERM; exec sleep 60) >/dev/null 2>&1"])
+def test_at_its_timeout_a_command_is_ended_with_all_its_children(
+    tmp_path: Path, starts: str
+) -> None:
     began = time.monotonic()
-    ended = end_of(tmp_path, f"sleep 60 & echo $! > {tmp_path}/child; wait", timeout=0.5)
+    ended = end_of(tmp_path, f"{starts} & echo $! > {tmp_path}/child; wait", timeout=0.5)
     assert ended.code is None
     assert "0.5 s" in ended.trouble
     assert time.monotonic() - began < 20

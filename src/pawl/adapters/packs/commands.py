@@ -19,10 +19,16 @@ LAST = 1 << 16
 has logged stands before."""
 GRACE = 5.0
 """Seconds between SIGTERM and SIGKILL."""
+LOOK = 0.05
+"""Seconds between two looks at whether all have ended meanwhile."""
 
 
 async def run(
-    command: Sequence[str], directory: Path, env: Mapping[str, str], timeout: float
+    command: Sequence[str],
+    directory: Path,
+    env: Mapping[str, str],
+    timeout: float,
+    grace: float = GRACE,
 ) -> Ended:
     """Never raises for what the command does; what cannot be started is told as trouble."""
     began = time.monotonic()
@@ -58,12 +64,12 @@ async def run(
                 await process.wait()
             if scope.cancelled_caught:
                 trouble = f"it did not end within {timeout:g} s"
-                await _end(process.pid, process)
-            group.cancel_scope.deadline = anyio.current_time() + GRACE
+                await _end(process, grace)
+            group.cancel_scope.deadline = anyio.current_time() + grace
     finally:
         if process.returncode is None:
             with anyio.CancelScope(shield=True):
-                await _end(process.pid, process)
+                await _end(process, grace)
         with anyio.CancelScope(shield=True):
             await process.aclose()
     return Ended(
@@ -74,10 +80,15 @@ async def run(
     )
 
 
-async def _end(pid: int, process: anyio.abc.Process) -> None:
-    for number in (signal.SIGTERM, signal.SIGKILL):
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(pid, number)
-        with anyio.move_on_after(GRACE):
-            await process.wait()
-            return
+async def _end(process: anyio.abc.Process, grace: float) -> None:
+    """End a command's process group: the shell that leads it goes at once, what it started may
+    not."""
+    with contextlib.suppress(ProcessLookupError, PermissionError):  # none is left of this user's
+        os.killpg(process.pid, signal.SIGTERM)
+        with anyio.move_on_after(grace):
+            while True:
+                await anyio.sleep(LOOK)
+                os.killpg(process.pid, 0)
+        os.killpg(process.pid, signal.SIGKILL)
+    with anyio.move_on_after(grace):
+        await process.wait()
