@@ -142,6 +142,19 @@ async def test_without_all_facts_nobody_is_released() -> None:
     assert not [c for c in cluster.world.changes if c.verb == "release"]
 
 
+@pytest.mark.parametrize(("namespace", "released"), [("eve", True), ("shop", False)])
+@virtual
+async def test_one_object_that_was_not_read_costs_only_its_namespace_the_surge(
+    namespace: str, released: bool
+) -> None:
+    cluster = with_chain()
+    pods, source = cluster.world.pods, f"PodDisruptionBudget {namespace}/odd"
+    pods.unread, pods.unread_in = (Unread(source=source, why="no number"),), {source: namespace}
+    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
+    assert ended.outcome == "done", ended.why
+    assert any(c.verb == "release" for c in cluster.world.changes) == released
+
+
 def told(cluster: SimCluster) -> list[str]:
     return [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
 

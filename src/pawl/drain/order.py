@@ -2,12 +2,13 @@
 
 The facts are read once for each node, and the same pure plan as `pawl workloads` prints decides.
 Without all of the facts nothing is released: what selects by a label that a release takes away must
-be known. Then pods leave by eviction alone, in no order, as from any drain.
+be known. Then pods leave by eviction alone, in no order, as from any drain. A single object
+that cannot be read keeps only the pods of its own namespace from being released.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 
@@ -85,36 +86,41 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     except PawlError as error:
         ctx.waiting(f"the order of the pods on {node} is not known: {error}")
         return DrainOrder({})
-    if not facts.complete:
+    if facts.gaps:
         ctx.waiting(
             f"the pods on {node} leave in no order and without a surge: "
-            f"{facts.unread[0].source} was not read ({facts.unread[0].why})"
+            f"{facts.gaps[0].source} was not read ({facts.gaps[0].why})"
         )
         return DrainOrder({})
     ctx.drains.cap(facts)
     scenario = Scenario(old=(node,), new=())
     made = plan(facts, scenario, pace=ctx.plan.pace, patience=ctx.timeouts.eviction)
     jobs = [j for wave in made.at_best for j in wave]
-    return DrainOrder(_turns(made, jobs, ctx.drains.pace, ctx.plan), jobs, made.clients)
+    unsure = set(facts.unread_in.values())
+    return DrainOrder(_turns(made, jobs, ctx.drains.pace, ctx.plan, unsure), jobs, made.clients)
 
 
 def _turns(
-    made: MovePlan, jobs: Sequence[Job], pace: Pace, approved: Plan
+    made: MovePlan, jobs: Sequence[Job], pace: Pace, approved: Plan, unsure: Collection[str]
 ) -> dict[str, WorkloadDrain]:
     """Return the turn of each workload: only what leaves this node too is waited for, and what fits
     on no other node goes last. One whose owner has accepted that pods of it are not Ready does not
-    surge, as no successor would make it whole, and no client waits until it is."""
+    surge, as no successor would make it whole, and no client waits until it is. Nor does one
+    surge in the namespaces `unsure`, of which an object was not read."""
     tiers = turns(jobs)
 
     def degraded(workload: str) -> bool:
         namespace, kind, name = workload.split("/", 2)
         return approved.accepts("PAWL-W003", f"{kind} {namespace}/{name}")
 
+    def may_surge(workload: str) -> bool:
+        return not degraded(workload) and workload.partition("/")[0] not in unsure
+
     return {
         w.key: WorkloadDrain(
             workload=w.key,
             tier=tiers.get(w.key, len(tiers) + w.tier),
-            method="evict" if w.method == "surge" and degraded(w.key) else w.method,
+            method="evict" if w.method == "surge" and not may_surge(w.key) else w.method,
             at_once=w.at_once,
             seconds=w.seconds,
             providers=tuple(p for p in w.providers if not degraded(p)),

@@ -117,7 +117,7 @@ class Context:
                 if not left:
                     raise
             else:
-                if facts.complete or not left:
+                if not facts.gaps or not left:
                     return facts
             await self.sleep(READ_AGAIN)
         raise AssertionError("unreachable")

@@ -90,8 +90,8 @@ def forecast_drains(
 
     `patience`: seconds that a drain waits for one pod (policy.timeouts.eviction).
     """
-    if not facts.complete:
-        return DrainForecast(unread=facts.unread)
+    if facts.gaps:
+        return DrainForecast(unread=facts.gaps)
     nodes = nodes_to_drain(state, target)
     if not nodes:
         return DrainForecast()

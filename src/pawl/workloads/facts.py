@@ -441,8 +441,15 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     connections_seen: tuple[str, ...] = ()
     """Nodes whose connections were looked at."""
     unread: tuple[Unread, ...] = ()
+    unread_in: dict[str, str] = {}
+    """Source that was not read -> its namespace, where it is one object of a namespace."""
     notes: tuple[str, ...] = ()
 
     @property
     def complete(self) -> bool:
         return not self.unread
+
+    @property
+    def gaps(self) -> tuple[Unread, ...]:
+        """Return what was not read and may concern any namespace: a list, or a node."""
+        return tuple(u for u in self.unread if u.source not in self.unread_in)

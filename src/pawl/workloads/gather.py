@@ -118,6 +118,7 @@ class Gatherer:
         self._connections: set[Connection] = set()
         self._seen: set[str] = set()
         self._unread: list[Unread] = []
+        self._unread_in: dict[str, str] = {}
         self._shapes: dict[Shape, Shape] = {}
         self._labels: dict[tuple[tuple[str, str], ...], dict[str, str]] = {}
 
@@ -133,7 +134,8 @@ class Gatherer:
             except ValueError as error:
                 meta = item.metadata
                 name = f"{meta.namespace}/{meta.name}" if meta.namespace else meta.name
-                self.unread(f"{place}: {kind} {name}" if place else f"{kind} {name}", str(error))
+                source = f"{place}: {kind} {name}" if place else f"{kind} {name}"
+                self.unread(source, str(error), meta.namespace)
 
     def _one(self, kind: str, item: Any) -> None:
         match kind:
@@ -182,8 +184,11 @@ class Gatherer:
                 if kind != "ReplicaSet" or item.metadata.controller is None:
                     self._controller(kind, item.metadata, item.spec, item.status)
 
-    def unread(self, source: str, why: str) -> None:
+    def unread(self, source: str, why: str, namespace: str = "") -> None:
+        """Note what was not read; `namespace` where it is one object of a namespace."""
         self._unread.append(Unread(source=source, why=why))
+        if namespace:
+            self._unread_in[source] = namespace
 
     def connections(self, node: str, found: Iterable[Connection]) -> None:
         """Those seen on a node, which from now on counts as looked at."""
@@ -218,6 +223,7 @@ class Gatherer:
             ),
             connections_seen=tuple(sorted(self._seen)),
             unread=tuple(self._unread),
+            unread_in=self._unread_in,
         )
 
     def _counted_of(self, controller: Controller) -> Controller:

@@ -7,7 +7,6 @@ field has its zero value; lists and mappings that may be null are optional.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime
 
 import msgspec
 from msgspec import field
@@ -50,7 +49,8 @@ class MetaPart(BriefMeta, frozen=True, kw_only=True):
     resource_version: str = ""
     generation: int = 0
     annotations: dict[str, str] | None = None
-    deleted: datetime | None = field(name="deletionTimestamp", default=None)
+    deleted: str | None = field(name="deletionTimestamp", default=None)
+    """As text: in a template the API takes any year, also one that Python has not."""
     finalizers: tuple[str, ...] | None = None
 
 

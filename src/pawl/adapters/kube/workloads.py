@@ -8,9 +8,13 @@ does not serve are simply not there.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable, Iterator
 from typing import Any
 
+import msgspec
+
 from pawl.adapters.kube.client import KubeClient, KubeRefused
+from pawl.adapters.kube.followed import Named
 from pawl.model.errors import PawlError
 from pawl.workloads.facts import Workloads
 from pawl.workloads.gather import PARTS, Gatherer
@@ -40,9 +44,10 @@ async def gather_workloads(client: KubeClient) -> Gatherer:
     limit = asyncio.Semaphore(TOGETHER)
 
     async def one(kind: str) -> list[Any] | PawlError:
+        part = msgspec.Raw if kind in OPTIONAL else PARTS[kind]
         async with limit:
             try:
-                return await client.every(PATHS[kind], PARTS[kind], followed=True)
+                return await client.every(PATHS[kind], part, followed=True)
             except PawlError as error:
                 return error
 
@@ -59,8 +64,19 @@ async def gather_workloads(client: KubeClient) -> Gatherer:
         if isinstance(found, PawlError):
             _unread(gatherer, kind, found)
         else:
-            gatherer.add(kind, found)
+            gatherer.add(kind, _decoded(gatherer, kind, found) if kind in OPTIONAL else found)
     return gatherer
+
+
+def _decoded(gatherer: Gatherer, kind: str, items: Iterable[msgspec.Raw]) -> Iterator[Any]:
+    """Yield custom resources, and note those that cannot be read: where a schema leaves a field
+    open, it holds whatever a tenant likes."""
+    for item in items:
+        try:
+            yield msgspec.json.decode(item, type=PARTS[kind])
+        except msgspec.ValidationError as error:
+            named = msgspec.json.decode(item, type=Named)
+            gatherer.unread(f"{kind} {named.key}", str(error), named.metadata.namespace)
 
 
 def _unread(gatherer: Gatherer, kind: str, error: PawlError) -> None:

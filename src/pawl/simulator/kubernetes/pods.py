@@ -126,6 +126,7 @@ class SimPods:
     """No node has room for one pod more."""
     unread: tuple[Unread, ...] = ()
     """What a reading of the workloads does not get."""
+    unread_in: dict[str, str] = field(default_factory=dict)
     webhook_denials: dict[str, int] = field(default_factory=dict)
     _numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
 

@@ -96,6 +96,7 @@ def workload_facts(world: World) -> Workloads:
         ),
         pods=tuple(found),
         unread=pods.unread,
+        unread_in=pods.unread_in,
         controllers=controllers,
         budgets=tuple(
             Budget(

@@ -1,0 +1,55 @@
+"""An object that the API takes and pawl cannot read costs nobody but its own namespace."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support_cluster import Hostile
+
+from conformance.support_kube import fake_api
+from pawl.adapters.kube import KubeClient
+from pawl.adapters.kube.workloads import ApiWorkloads
+from pawl.model.plan import Target
+from pawl.moves.forecast import forecast_drains
+from support_clusters import cluster
+
+pytestmark = pytest.mark.anyio
+LONG = {"maxSurge": "00000000000025%"}
+UNUSED = {"type": "OnDelete", "rollingUpdate": {"maxSurge": "abc"}}
+YEAR_0 = {"metadata": {"deletionTimestamp": "0000-01-01T00:00:00Z"}}
+ODD = {
+    "a long percentage": (
+        "deployments",
+        {"strategy": {"rollingUpdate": LONG}},
+    ),
+    "a field that is not checked": (
+        "daemonsets",
+        {"updateStrategy": UNUSED},
+    ),
+    "a year that only Go has": ("deployments", {"template": YEAR_0}),
+    "a custom resource": ("rollouts", {"template": {"spec": {"volumes": 5}}}),
+}
+"""kube-apiserver 1.34 takes the first three; of the last it checks what its schema says."""
+
+
+class WithOne(Hostile):
+    """The cluster, whose pod has no controller, with one object of another namespace in a list."""
+
+    def __init__(self, resource: str, spec: dict[str, Any]) -> None:
+        super().__init__("x")
+        self._objects[resource] = [{"metadata": {"name": "odd", "namespace": "eve"}, "spec": spec}]
+
+
+@pytest.mark.parametrize(("resource", "spec"), ODD.values(), ids=ODD)
+async def test_what_refuses_a_plan_is_found_beside_it(
+    resource: str, spec: dict[str, Any], tmp_path: Path
+) -> None:
+    async with fake_api(tmp_path, WithOne(resource, spec)) as (_, kubeconfig):
+        client = KubeClient(kubeconfig, "", 30.0)
+        facts = await ApiWorkloads(client).read()
+        await client.aclose()
+    state = cluster(workers=1, kubernetes="1.37.0", kubelet="1.36.0")
+    moves = forecast_drains(facts, state, Target(kubernetes="1.37.0"), patience=900.0)
+    assert ("PAWL-W105", "pod tenant/web-1") in [(f.code, f.subject) for f in moves.findings()]
