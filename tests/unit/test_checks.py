@@ -35,6 +35,7 @@ from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.machines import MachinesConfig
 from pawl.model.settings.metrics import MetricsConfig
 from pawl.model.settings.policy import BackupConfig, SoakConfig
+from pawl.moves.forecast import DrainForecast
 from pawl.planning.planner import plan
 from pawl.rules import checks
 from pawl.rules.checks import CODES, Facts, FlagComplaint
@@ -361,6 +362,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("W004", W, of(webhooks=(replace(HOOK, holds=()),)), GOAL),
     ("W004", W, of(webhooks=(Webhook(name="left-over", service="a/b", holds=()),)), GOAL),
     ("W004", W, of(webhooks=(replace(HOOK, own_namespace=False),)), GOAL),
+    ("W000", B, of(), GOAL),
     ("W005", W, of(workloads=(workload(1, 1),)), GOAL),
     ("W006", W, of(budgets=(budget(allowed=0, healthy=2),)), GOAL),
 ]
@@ -386,13 +388,16 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
         (FlagComplaint("cp-1", "kubelet", "1.37.0", "unknown flag --x"),) if code == "C010" else ()
     )
     released = Binaries(component="etcd", version="3.5.33", files=release("etcd", "3.5.33"))
+    evidence = PlanEvidence(kubeadm=KubeadmConfig()) if code in ("H017", "N009") else None
+    if code == "W000":
+        evidence = PlanEvidence(moves=DrainForecast(unread=(Unread(source="Pod", why="no"),)))
     facts = Facts(
         state=state,
         target=target,
         config=conf,
         complaints=complaints,
         binaries=(released,) if code == "H012" else (),
-        evidence=PlanEvidence(kubeadm=KubeadmConfig()) if code in ("H017", "N009") else None,
+        evidence=evidence,
     )
     return {f.code: f.severity for f in checks.run(facts)}
 

@@ -147,6 +147,25 @@ def test_what_was_not_read_resolves_nothing() -> None:
         assert found(known, s)["PAWL-W001"].startswith("blocker: asks for 3 of 3 pods")
 
 
+@pytest.mark.parametrize(
+    ("source", "unread_in", "severity"),
+    [
+        ("ConfigMap", {}, Severity.BLOCKER),
+        ("Deployment eve/odd", {"Deployment eve/odd": "eve"}, Severity.WARNING),
+    ],
+)
+def test_a_plan_says_what_was_not_read(
+    source: str, unread_in: dict[str, str], severity: Severity
+) -> None:
+    """Without a list nothing is known of local data, which goes with its machine."""
+    s = state()
+    read = replace(facts(), unread=(Unread(source=source, why="too large"),), unread_in=unread_in)
+    moves = forecast_drains(read, s, UP, patience=900.0)
+    given = checks.Facts(state=s, target=UP, config=config(s), evidence=PlanEvidence(moves=moves))
+    said = [(f.subject, f.severity) for f in checks.run(given) if f.code == "PAWL-W000"]
+    assert said == [(f"workloads of {source}", severity)]
+
+
 def test_a_single_replica_that_surges_is_not_called_down() -> None:
     s = replace(state(), budgets=(), workloads=(
         Workload(kind="Deployment", namespace="shop", name="web", desired=1, ready=1),

@@ -44,7 +44,8 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     """`budgets`: the verdict on each budget ("namespace/name") that would never allow an eviction;
     `pods`: on each pod ("namespace/name") of two budgets. `down`: the workloads that miss pods
     while they move. `drain_seconds`: until each node's pods are Ready elsewhere, and have gone.
-    `unread`: why nothing is known, and then nothing else is."""
+    `unread`: why nothing is known, and then nothing else is. `unread_objects`: single objects
+    without which all this was predicted."""
 
     budgets: dict[str, Obstacle] = {}
     pods: dict[str, Obstacle] = {}
@@ -53,6 +54,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     others: tuple[Obstacle, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     unread: tuple[Unread, ...] = ()
+    unread_objects: tuple[Unread, ...] = ()
 
     @property
     def known(self) -> bool:
@@ -120,6 +122,7 @@ def forecast_drains(
         drain_seconds={node: round(w.moving, 1) for w in made.waves for node in w.old},
         others=tuple(others),
         temporary_changes=tuple(sorted(_changes_for(moving))),
+        unread_objects=facts.unread,
     )
 
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 Output = Literal["text", "table", "json", "yaml"]
 
-NOT_READ = {f"PAWL-{c}" for c in ("H001", "H002", "U012", "S000", "A000", "K002", "K003")}
+NOT_READ = {f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")}
 """Findings that say that something could not be read."""
 
 

@@ -145,7 +145,7 @@ class Look:
         )
 
     async def _moves(self, state: ClusterState, target: Target) -> DrainForecast | None:
-        """Predict what draining the nodes will need; unread facts leave it to simpler checks."""
+        """Predict what draining the nodes will need; where facts are unread, say which."""
         if not nodes_to_drain(state, target):
             return None
         try:

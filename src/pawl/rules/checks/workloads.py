@@ -33,6 +33,27 @@ def never_allows(budget: DisruptionBudget) -> bool:
     return wanted == "100%" or (wanted.isdigit() and int(wanted) >= expected)
 
 
+@check(W000="something of the workloads could not be read")
+def workloads_read(facts: Facts) -> Iterator[Finding]:
+    """Find what the look at the workloads could not read. One object only warns: it hides nothing
+    of other namespaces, and whoever wrote it must not hold these up."""
+    moves = facts.evidence.moves if facts.evidence else None
+    if moves is None:
+        return
+    for unread in (*moves.unread, *moves.unread_objects):
+        yield finding(
+            "W000",
+            f"workloads of {unread.source}",
+            f"could not be read: {unread.why}",
+            "Have its owner correct it: until then no pod of its namespace surges."
+            if moves.known
+            else "Give pawl the right to read it, or waive it by name: nothing is known then of "
+            "data that stays on a node, and pods leave in no order.",
+            warn=moves.known,
+            where=unread.source,
+        )
+
+
 @check(
     W001="a disruption budget can never allow an eviction", W006="a disruption budget is used up"
 )
