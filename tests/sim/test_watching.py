@@ -16,6 +16,7 @@ from test_moving import with_chain
 from pawl.drain.invariants import APART
 from pawl.model.events import EffectIntended, Paused, Quarantined, Resumed, Waiting
 from pawl.model.facts import marks
+from pawl.model.facts.cluster import Unread
 from pawl.model.plan import Target
 from pawl.model.settings.pace import Pace
 from pawl.model.settings.policy import LimitConfig, TimeoutConfig
@@ -209,13 +210,14 @@ async def test_a_node_that_is_worked_on_may_be_away() -> None:
     assert ended.outcome == "done", ended.why
 
 
-@pytest.mark.parametrize("ready", [True, False])
+@pytest.mark.parametrize(("ready", "read"), [(True, True), (False, True), (True, False)])
 @virtual
-async def test_a_job_is_left_to_complete_however_long_it_takes(ready: bool) -> None:
+async def test_a_job_is_left_to_complete_however_long_it_takes(ready: bool, read: bool) -> None:
     """As a backup of the night does, which the plan says it waits for. Its pod is not Ready any
     more once one of its containers is done."""
     cluster = with_chain()
     world, lasts = cluster.world, 1200.0
+    world.pods.unread = () if read else (Unread(source="ConfigMap", why="too large"),)
     world.pods.pods["backup"] = SimPod(
         namespace="shop", name="backup-1", uid="backup", node="worker-2", owner="Job/backup",
         ready_at=world.now if ready else math.inf, running=True,

@@ -64,9 +64,11 @@ class DrainOrder:
         self.jobs, self.clients = jobs, clients or {}
 
     def of(self, pod: Pod) -> WorkloadDrain:
+        """Return the turn of the pod's workload. A Job completes also where no facts show it."""
         key = workload_of(pod)
+        method: Method = "wait" if pod.owner.startswith("Job/") else "evict"
         return self._turns.get(key) or WorkloadDrain(
-            workload=key, tier=LAST, method="evict", at_once=LAST
+            workload=key, tier=LAST, method=method, at_once=LAST
         )
 
     def completes(self, pod: Pod) -> bool:
