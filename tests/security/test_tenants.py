@@ -13,9 +13,13 @@ from pawl.compat.ownership import Ownership
 from pawl.compat.watch.notifications import ways
 from pawl.measure.series import finite
 from pawl.model.settings.pace import Pace
+from pawl.moves.planner import plan
 from pawl.moves.predicted_times import at_best, predicted
+from pawl.moves.scenario import Scenario
 from pawl.rules.windows import shown
-from pawl.workloads.facts import Controller, Shape
+from pawl.workloads import graph
+from pawl.workloads.facts import Controller, Service, Shape, Workloads
+from pawl.workloads.graph import DEPENDS_ON
 from pawl.workloads.surroundings import Method
 
 
@@ -43,6 +47,36 @@ def test_a_pod_that_ends_after_all_calendars_leaves_the_plan_an_end(method: Meth
     pod = Controller(kind="Deployment", namespace="ns", name="web", shape=shape, min_ready=2.0**31)
     for times in (predicted(pod, method, (), 0, Pace()), at_best(pod, method, (), 0, Pace())):
         assert "1970-01" in shown(times.seconds + times.gone, "UTC")
+
+
+NOTHING_GOES = Scenario(old=(), new=())
+LABELS = {"app": "a"}
+
+
+def deployment(namespace: str, name: str, annotations: dict[str, str]) -> Controller:
+    return Controller(
+        kind="Deployment",
+        namespace=namespace,
+        name=name,
+        pod_labels=LABELS,
+        annotations=annotations,
+    )
+
+
+def test_workloads_that_all_depend_on_each_other_are_soon_in_order() -> None:
+    """A run orders them anew for each node, and renews no Lease meanwhile."""
+    mesh = tuple(deployment("eve", f"d{i}", {DEPENDS_ON: "service/all"}) for i in range(100))
+    front = Service(namespace="eve", name="all", selector=tuple(LABELS.items()))
+    with soon():
+        made = plan(Workloads(controllers=mesh, services=(front,)), NOTHING_GOES)
+    assert {len(w.cycle) for w in made.workloads} == {100}
+
+
+def test_a_long_list_of_dependencies_costs_no_more_in_a_large_cluster() -> None:
+    others = (deployment("shop", f"d{i}", {}) for i in range(2000))
+    names = ",".join(f"shop/{i}" for i in range(20_000))
+    with soon():
+        graph.build(Workloads(controllers=(deployment("eve", "e", {DEPENDS_ON: names}), *others)))
 
 
 def test_a_release_of_a_tenants_own_making_takes_no_gigabytes() -> None:

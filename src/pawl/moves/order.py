@@ -1,7 +1,7 @@
 """The order in which workloads move: infrastructure first, then providers before consumers.
 
 Workloads that depend on one another in a cycle are one tier. Inside a cycle the weakest edges are
-left out, one by one, until an order remains; that only orders, it promises nothing.
+left out until an order remains; that only orders, it promises nothing.
 """
 
 from __future__ import annotations
@@ -12,6 +12,10 @@ from collections.abc import Iterable, Mapping
 from pawl.moves.tiers import components, levels, lowered
 from pawl.workloads.facts import Part
 from pawl.workloads.graph import Edge
+
+SHARE = 10
+"""One in so many edges of cycles is left out at a time. One by one takes minutes for the 9,900
+edges of a hundred workloads that may all reach each other."""
 
 
 class Place(Part, frozen=True, kw_only=True):
@@ -71,15 +75,15 @@ def arrange(
 
 
 def _acyclic(group: tuple[str, ...], edges: list[Edge]) -> list[Edge]:
-    """Remove the weakest edge of each cycle until none is left; return the other edges."""
+    """Remove the weakest edges of each cycle until none is left; return the other edges."""
     kept = sorted(edges, key=lambda e: (-e.strength, e.consumer, e.provider))
-    while kept:
+    while True:
         providers: dict[str, list[str]] = defaultdict(list)
         for e in kept:
             providers[e.consumer].append(e.provider)
-        cyclic = {m for g in components(group, providers) if len(g) > 1 for m in g}
+        cycle = {m: i for i, g in enumerate(components(group, providers)) for m in g}
+        cyclic = [i for i, e in enumerate(kept) if cycle[e.consumer] == cycle[e.provider]]
         if not cyclic:
-            break
-        worst = next(e for e in reversed(kept) if e.consumer in cyclic and e.provider in cyclic)
-        kept.remove(worst)
-    return kept
+            return kept
+        worst = set(cyclic[-1 - len(cyclic) // SHARE :])
+        kept = [e for i, e in enumerate(kept) if i not in worst]

@@ -89,8 +89,11 @@ class _Builder:
         self.services = Services(facts.services)
         self.controllers = {c.key: c for c in facts.controllers}
         self.in_namespace: dict[str, list[Controller]] = defaultdict(list)
+        self.called: dict[tuple[str, str], list[Controller]] = defaultdict(list)
         for c in facts.controllers:
             self.in_namespace[c.namespace].append(c)
+            self.called[c.namespace, c.name].append(c)
+        self.kinds = {"service", *(c.kind.lower() for c in facts.controllers)}
         self.behind = {s.key: self._selected(s) for s in facts.services}
         self.found: dict[tuple[str, str], dict[tuple[str, str], Evidence]] = defaultdict(dict)
         self.misnamed: list[str] = []
@@ -166,11 +169,10 @@ class _Builder:
     def _named(self, name: str, namespace: str) -> list[str]:
         """[namespace/][Kind/]name; a kind may be Service."""
         parts = name.split("/")
-        kinds = {k.kind.lower(): k.kind for k in self.facts.controllers}
         own, kind = parts[-1], ""
         if len(parts) == 3:
             namespace, kind = parts[0], parts[1]
-        elif len(parts) == 2 and parts[0].lower() in (*kinds, "service"):
+        elif len(parts) == 2 and parts[0].lower() in self.kinds:
             kind = parts[0]
         elif len(parts) == 2:
             namespace = parts[0]
@@ -178,8 +180,8 @@ class _Builder:
             return list(self._through(f"{namespace}/{own}"))
         return [
             c.key
-            for c in self.in_namespace.get(namespace, ())
-            if c.name == own and (not kind or c.kind.lower() == kind.lower())
+            for c in self.called.get((namespace, own), ())
+            if not kind or c.kind.lower() == kind.lower()
         ]
 
     def waves(self) -> None:
