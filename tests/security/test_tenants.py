@@ -18,8 +18,8 @@ from pawl.moves.predicted_times import at_best, predicted
 from pawl.moves.scenario import Scenario
 from pawl.rules.windows import shown
 from pawl.workloads import graph
-from pawl.workloads.facts import Controller, Service, Shape, Workloads
-from pawl.workloads.graph import DEPENDS_ON
+from pawl.workloads.facts import Controller, Peer, Policy, Selector, Service, Shape, Workloads
+from pawl.workloads.graph import DEPENDS_ON, SYNC_WAVE, TRACKING
 from pawl.workloads.surroundings import Method
 
 
@@ -50,23 +50,22 @@ def test_a_pod_that_ends_after_all_calendars_leaves_the_plan_an_end(method: Meth
 
 
 NOTHING_GOES = Scenario(old=(), new=())
-LABELS = {"app": "a"}
 
 
-def deployment(namespace: str, name: str, annotations: dict[str, str]) -> Controller:
+def deployment(namespace: str, name: str, notes: dict[str, str], app: str = "a") -> Controller:
     return Controller(
         kind="Deployment",
         namespace=namespace,
         name=name,
-        pod_labels=LABELS,
-        annotations=annotations,
+        pod_labels={"app": app},
+        annotations=notes,
     )
 
 
 def test_workloads_that_all_depend_on_each_other_are_soon_in_order() -> None:
     """A run orders them anew for each node, and renews no Lease meanwhile."""
     mesh = tuple(deployment("eve", f"d{i}", {DEPENDS_ON: "service/all"}) for i in range(100))
-    front = Service(namespace="eve", name="all", selector=tuple(LABELS.items()))
+    front = Service(namespace="eve", name="all", selector=(("app", "a"),))
     with soon():
         made = plan(Workloads(controllers=mesh, services=(front,)), NOTHING_GOES)
     assert {len(w.cycle) for w in made.workloads} == {100}
@@ -77,6 +76,31 @@ def test_a_long_list_of_dependencies_costs_no_more_in_a_large_cluster() -> None:
     names = ",".join(f"shop/{i}" for i in range(20_000))
     with soon():
         graph.build(Workloads(controllers=(deployment("eve", "e", {DEPENDS_ON: names}), *others)))
+
+
+@pytest.mark.parametrize("claim", ["policy", "sync wave"])
+@pytest.mark.parametrize(("namespace", "waits"), [("eve", False), ("shop", True)])
+def test_nobody_waits_for_a_stranger_who_says_that_he_is_needed(
+    claim: str, namespace: str, waits: bool
+) -> None:
+    """No client moves, on any node, while a pod of its provider is not Ready."""
+    web = deployment("shop", "web", {TRACKING: "shop:web"})
+    first = {TRACKING: "shop:x", SYNC_WAVE: "-1"} if claim == "sync wave" else {}
+    sick = deployment(namespace, "sick", first, app="sick")
+    from_all = Policy(
+        namespace=namespace,
+        name="p",
+        subject=Selector(labels=(("app", "sick"),)),
+        ingress=(Peer(pods=Selector(labels=(("app", "a"),)), namespaces=Selector()),),
+    )
+    facts = Workloads(
+        controllers=(sick, web),
+        policies=(from_all,) if claim == "policy" else (),
+        namespaces={"eve": {}, "shop": {}},
+    )
+    before, after = plan(facts, NOTHING_GOES).workloads
+    assert (before.key, after.key, after.tier) == (sick.key, web.key, before.tier + 1)
+    assert after.providers == ((sick.key,) if waits else ())
 
 
 def test_a_release_of_a_tenants_own_making_takes_no_gigabytes() -> None:

@@ -42,6 +42,8 @@ STRENGTH = {
     "word": 20,
     "label": 10,
 }
+CLAIMED = ("sync wave", "policy")
+"""Evidence that a provider can make up alone, by its own labels, annotations and policies."""
 DEPENDS_ON = "pawl.dev/depends-on"
 SYNC_WAVE = "argocd.argoproj.io/sync-wave"
 TRACKING = "argocd.argoproj.io/tracking-id"
@@ -67,6 +69,14 @@ class Edge(Part, frozen=True, kw_only=True):
     def strength(self) -> int:
         return self.evidence[0].strength
 
+    @property
+    def binds(self) -> bool:
+        """Return whether the consumer waits for the provider's health, and not only for its turn.
+
+        Else any tenant could hold all pods on all nodes by one of his own that is never Ready."""
+        neighbours = self.consumer.partition("/")[0] == self.provider.partition("/")[0]
+        return neighbours or any(e.source not in CLAIMED for e in self.evidence)
+
 
 class Graph(Part, frozen=True, kw_only=True):
     """Edges in order of their ends; `behind` maps a Service's key to the workloads it selects;
@@ -77,9 +87,11 @@ class Graph(Part, frozen=True, kw_only=True):
     misnamed: tuple[str, ...] = ()
 
     def providers(self) -> dict[str, list[str]]:
+        """Return for each consumer the providers that bind it."""
         found: dict[str, list[str]] = defaultdict(list)
         for e in self.edges:
-            found[e.consumer].append(e.provider)
+            if e.binds:
+                found[e.consumer].append(e.provider)
         return found
 
 
