@@ -27,6 +27,7 @@ from pawl.engine.lease_watch import LeaseWatch
 from pawl.model.errors import ConfigError, StepFailed, Unreachable
 from pawl.model.facts.add_ons import KUBE_PROXY, OF_KUBEADM
 from pawl.model.facts.cluster import Taint
+from pawl.model.facts.marks import TEMPORARY_CHANGE_WAS
 from pawl.model.settings.machines import HostConfig
 from pawl.ports.kube import Pod
 from pawl.ports.lease import LEASES, LeaseRecord
@@ -259,6 +260,20 @@ async def test_what_is_lent_is_marked_and_given_back(client: KubeClient) -> None
     for old, new in zip(before, after, strict=True):
         assert new["spec"] == old["spec"]
         assert new["metadata"].get("labels") == old["metadata"].get("labels")
+
+
+async def test_a_mark_that_was_written_over_is_taken_away_all_the_same(client: KubeClient) -> None:
+    """Every drain, and `pawl abort`, gives back all that is marked: none may fail over it."""
+    temporary_changes = ApiTemporaryChanges(client, FixedClock())
+    budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets"
+    await client.send("POST", budgets, {"metadata": {"name": "over"}}, Anything)
+    await temporary_changes.allow_unhealthy("default", "over", "pawl:r-1")
+    forged = {"metadata": {"labels": {TEMPORARY_CHANGE_WAS: "x"}}}
+    await client.send("PATCH", f"{budgets}/over", forged, Anything, patch=True)
+    (lent,) = await temporary_changes.active()
+    await temporary_changes.revert(lent)
+    assert await temporary_changes.active() == ()
+    assert not (await client.get(f"{budgets}/over", dict[str, Any]))["spec"]
 
 
 async def test_a_rolling_update_of_a_daemonset_is_told_until_it_is_complete(

@@ -34,6 +34,9 @@ DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 LEAST = str(-(2**31))
 RESTARTED = "kubectl.kubernetes.io/restartedAt"
 """Where `kubectl rollout restart` notes it, so that tools which know that know this too."""
+POLICIES = ("IfHealthyBudget", "AlwaysAllow")
+"""All that the API takes as `unhealthyPodEvictionPolicy`. A mark that says anything else was
+written over, and the budget gets the default, which is the stricter."""
 
 _SCALED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
 _CHANGED: dict[str, Any] = {
@@ -165,5 +168,6 @@ def _before(lent: TemporaryChange, read: Any) -> dict[str, Any]:
         case "scale" if lent.previous.isdigit() and read.spec.replicas == int(lent.previous) + 1:
             return {"spec": {"replicas": int(lent.previous)}}
         case "always-allow" if read.spec.unhealthy == "AlwaysAllow":
-            return {"spec": {"unhealthyPodEvictionPolicy": lent.previous or None}}
+            was = lent.previous if lent.previous in POLICIES else None
+            return {"spec": {"unhealthyPodEvictionPolicy": was}}
     return {}
