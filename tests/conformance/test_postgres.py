@@ -8,10 +8,12 @@ import shutil
 import time
 from pathlib import Path
 from threading import Thread, Timer
+from typing import Any
 
 import anyio
 import pytest
 
+from pawl.engine.run_journal import Narrator, RunJournal
 from pawl.model.errors import PawlError
 from pawl.model.events import StepDone
 from pawl.report.evidence import Note
@@ -37,6 +39,15 @@ def test_an_entry_that_commits_late_is_not_missed(postgres: Postgres, tmp_path: 
     assert (*seen, *reader.since(mark, "a")[0]) == (FIRST, SECOND)
     with pytest.raises(psycopg.errors.RaiseException, match="append-only"):
         psycopg.connect(postgres.url).execute("DELETE FROM pawl.events")
+
+
+def test_the_mark_on_a_pod_may_name_a_run_that_no_database_could_hold(
+    postgres: Postgres, tmp_path: Path
+) -> None:
+    """An annotation holds any text. With a NUL in it, the run had lost its journal."""
+    unused: Any = None
+    record = RunJournal(journal_in(postgres, str(tmp_path)), unused, unused, "a", Narrator())
+    assert not record.intended("a\0", "release", "eve/p")
 
 
 def test_who_ends_or_falls_silent_lets_go_of_its_clusters(postgres: Postgres) -> None:

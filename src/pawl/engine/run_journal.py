@@ -83,7 +83,10 @@ class RunJournal:
         return self._view
 
     def intended(self, run: str, effect: str, target: str) -> bool:
-        """Return whether a run of this journal meant to do this."""
+        """Return whether a run of this journal meant to do this. `run` is what a mark says: any
+        text, also one that a database refuses."""
+        if not run.isprintable():
+            return False
         known, mark = self._intents.get(run, (set(), 0))
         events, mark = self._journal.since(mark, run)
         known |= {(e.effect, e.target) for e in events if isinstance(e, EffectIntended)}
