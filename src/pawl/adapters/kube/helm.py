@@ -18,7 +18,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from pawl.adapters.kube.client import KubeClient
+from pawl.adapters.kube.client import UNREADABLE, KubeClient
 from pawl.adapters.kube.objects import METADATA_LIST, Chart
 from pawl.adapters.kube.paths import segment
 from pawl.model.errors import PawlError
@@ -177,7 +177,7 @@ def unpack(payload: str, *, encoded: bool) -> Release:
             if not unzip.eof:
                 raise ValueError(f"it is cut short, or larger than {LARGEST:,} bytes")
         return msgspec.json.decode(data, type=Release)
-    except (binascii.Error, zlib.error, msgspec.DecodeError) as error:
+    except (binascii.Error, zlib.error, *UNREADABLE) as error:
         raise ValueError(str(error)) from None
 
 
