@@ -267,7 +267,8 @@ def _replaced(error: KubeRefused) -> bool:
 
 def _refused(error: KubeRefused) -> Evicted:
     """404: gone already. 409: another pod has this name now, so ours is gone too. 429: a budget
-    says not now. A webhook's denial or a server's error can pass; being forbidden does not."""
+    says not now. A webhook's denial or a server's error can pass; being forbidden does not,
+    unless the namespace is being deleted, which ends the pod too."""
     said = error.failure.message or str(error)
     causes = (error.failure.details.causes if error.failure.details else None) or ()
     if isinstance(error, KubeDenied):
@@ -282,7 +283,9 @@ def _refused(error: KubeRefused) -> Evicted:
         return Evicted(ok=False, why=said, busy=True)
     if error.code == 500 and said.startswith(OVERLAPPING):
         return Evicted(ok=False, why=said, retry=False, overlapping=True)
-    return Evicted(ok=False, why=said, retry=error.code in (408, 409) or error.code >= 500)
+    ending = any(cause.reason == "NamespaceTerminating" for cause in causes)
+    passes = ending or error.code in (408, 409) or error.code >= 500
+    return Evicted(ok=False, why=said, retry=passes)
 
 
 def _pending(pod: MovingPod) -> str:
