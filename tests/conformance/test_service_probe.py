@@ -84,6 +84,21 @@ def test_an_answer_may_end_with_its_connection() -> None:
     assert (record.status, record.error) == (200, "")
 
 
+@pytest.mark.parametrize("status", [200, 503])
+def test_early_hints_are_not_the_answer(status: int) -> None:
+    """Any number of interim answers may come before it (RFC 9110, 15.2)."""
+
+    class Handler(Quiet):
+        def do_GET(self) -> None:
+            self.wfile.write(b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n")
+            self.send_response(status)
+            self.end_headers()
+
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    record = first_record(server, f"http://127.0.0.1:{server.server_address[1]}/")
+    assert (record.status, record.ok) == (status, status == 200)
+
+
 def test_an_answer_that_breaks_off_is_none() -> None:
     class Handler(Quiet):
         def do_GET(self) -> None:

@@ -144,6 +144,9 @@ class Http1Connection(asyncio.Protocol):
             self._body += body
 
     def on_message_complete(self) -> None:
+        if self._status < 200:  # the answer is still to come (RFC 9110, 15.2)
+            self._status, self._headers = 0, {}
+            return
         self._keep = self._parser.should_keep_alive()
         self._answer()
 
