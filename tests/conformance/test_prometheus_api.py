@@ -193,6 +193,13 @@ def test_nothing_but_a_whole_answer_is_one(
         ask(server.url, lambda m: m.query("up", 0.0))
 
 
+def test_a_long_complaint_of_the_server_is_cut_off(server: Server) -> None:
+    server.answer = lambda *_: (500, {"status": "error", "error": "x" * 100_000})
+    with pytest.raises(Unreachable, match="could not answer: xxx") as failed:
+        ask(server.url, lambda m: m.query("up", 1000.5))
+    assert len(str(failed.value)) < 1_000
+
+
 def test_promql_notes_do_not_make_an_answer_partial(server: Server) -> None:
     note = "PromQL info: metric might not be a counter"
     server.answer = lambda *_: (200, {**VECTOR, "warnings": [note], "infos": [note]})

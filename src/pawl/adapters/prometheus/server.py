@@ -26,6 +26,8 @@ from pawl.ports.metrics import MetricsRefused
 D = TypeVar("D")
 MOST_POINTS = 10_000
 """Prometheus refuses more than 11,000 points in a series; longer ranges are asked for in parts."""
+QUOTED = 500
+"""Letters of the server's own words that an error repeats: errors go into the journal."""
 
 
 class _Envelope(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,13 +93,14 @@ class PrometheusMetrics:
                 f"{self._http.who} at {self._http.url} answered what is not its API: {error}"
             ) from error
         if envelope.status != "success":
-            self._refuse(response, envelope.error or envelope.error_type)
+            self._refuse(response, (envelope.error or envelope.error_type)[:QUOTED])
         partial = [w for w in envelope.warnings if not w.startswith("PromQL ")]
         if envelope.partial:
             partial.append("not all of its storage has answered")
         if partial:
             raise Unreachable(
-                f"{self._http.who} at {self._http.url} gave only a part of the answer: {partial[0]}"
+                f"{self._http.who} at {self._http.url} gave only a part of the answer: "
+                f"{partial[0][:QUOTED]}"
             )
         try:
             return msgspec.json.decode(envelope.data, type=into, strict=False)
