@@ -73,7 +73,7 @@ class Edge(Part, frozen=True, kw_only=True):
     def binds(self) -> bool:
         """Return whether the consumer waits for the provider's health, and not only for its turn.
 
-        Else any tenant could hold all pods on all nodes by one of his own that is never Ready."""
+        Else any tenant could hold all pods on all nodes by one pod that is never Ready."""
         neighbours = self.consumer.partition("/")[0] == self.provider.partition("/")[0]
         return neighbours or any(e.source not in CLAIMED for e in self.evidence)
 
