@@ -239,3 +239,12 @@ def test_a_dry_run_lists_the_installation() -> None:
     ended, changes, _ = twin.rehearse(*run_virtual(seen()))
     assert ended.outcome == "done", ended.why
     assert changes[0].identity == ("install-add-on", f"{CILIUM.workload} 1.18.3")
+
+
+@pytest.mark.parametrize(("workers", "said"), [(1, "worker-1 is the only worker"), (2, "none")])
+def test_the_plan_says_when_a_new_kube_proxy_leaves_no_node(workers: int, said: str) -> None:
+    async def go() -> Plan:
+        return planned(SimCluster(kubeadm=True, workers=workers), UP)
+
+    (step,) = [s for s in run_virtual(go()).steps if s.id == "add-ons/1.37.0/kubeadm"]
+    assert step.disruption.startswith(said)

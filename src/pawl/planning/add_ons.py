@@ -4,12 +4,13 @@ else or after the last node; and their ways back."""
 from __future__ import annotations
 
 import shlex
+from collections.abc import Collection
 from typing import Literal
 
 from msgspec.structs import replace
 
 from pawl.model.actions import InstallAddOn, SetAddOnImages, Soak, UpgradeAddOns
-from pawl.model.facts.add_ons import KUBE_PROXY, OF_KUBEADM, name_of, release_of
+from pawl.model.facts.add_ons import KUBE_PROXY, OF_KUBEADM, name_of, release_of, workers
 from pawl.model.settings.add_ons import with_version
 from pawl.model.version import Version
 from pawl.planning.draft import Draft
@@ -37,7 +38,20 @@ def plan_kubeadms(draft: Draft, target: Version, *, nodes_change: bool) -> None:
             why=f"Has kubeadm upgrade {' and '.join(map(name_of, old))}, as no API server is "
             "older now.",
             risk="Their pods are replaced on all nodes, by their own rolling updates.",
+            disruption=_disruption(draft, old),
         )
+
+
+def _disruption(draft: Draft, workloads: Collection[str]) -> str:
+    """Return who notices that the pods of these add-ons are replaced. With one worker in the lab,
+    requests through the load balancer failed for 6 s."""
+    nodes = workers(draft.state)
+    if KUBE_PROXY not in workloads or len(nodes) != 1:
+        return "none"
+    return (
+        f"{nodes[0]} is the only worker: a load balancer that asks its kube-proxy (port 10256) "
+        "has no node for some seconds"
+    )
 
 
 def kubeadms_back(draft: Draft, action: UpgradeAddOns) -> None:
@@ -48,6 +62,7 @@ def kubeadms_back(draft: Draft, action: UpgradeAddOns) -> None:
             SetAddOnImages(workload=workload, images=images),
             why=f"Gives it {', '.join(image for _, image in images)} again.",
             risk=_ROLLING,
+            disruption=_disruption(draft, (workload,)),
         )
 
 

@@ -53,8 +53,7 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
     def rolls(self, state: ClusterState) -> float:
         """Return how long kube-proxy's pods take: of all control planes at once, then of one node
         after the other."""
-        planes = {h.name for h in state.hosts if "control-plane" in h.roles}
-        others = sum((n.host or n.name) not in planes for n in state.nodes)
+        others = len(add_ons.workers(state))
         return EACH_NODE * (1 + (others if add_ons.KUBE_PROXY in self.old else 0))
 
 

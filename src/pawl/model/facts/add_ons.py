@@ -45,3 +45,9 @@ def replaced(state: ClusterState, add_on: AddOn) -> ClusterState:
     """Return the facts with this add-on in place of the one of the same workload."""
     add_ons = (add_on if a.workload == add_on.workload else a for a in state.add_ons)
     return replace(state, add_ons=tuple(add_ons))
+
+
+def workers(state: ClusterState) -> list[str]:
+    """Return the nodes that are no control plane: those that a Service's load balancer uses."""
+    planes = {h.name for h in state.hosts if "control-plane" in h.roles}
+    return [n.name for n in state.nodes if (n.host or n.name) not in planes]
