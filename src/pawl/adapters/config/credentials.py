@@ -100,9 +100,7 @@ def _authority(where: str, path: Path) -> Iterator[str]:
 
 
 def _pair(section: str, cert: Path, key: Path) -> Iterator[str]:
-    context = ssl.SSLContext(
-        ssl.PROTOCOL_TLS_CLIENT
-    )  # the default one reads all authorities: 50 ms
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the default reads all authorities: 50 ms
     try:
         context.load_cert_chain(cert, key, password=_no_passphrase)
     except ssl.SSLError as error:
