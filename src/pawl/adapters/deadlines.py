@@ -35,7 +35,7 @@ def cause(error: BaseException, late: str = "") -> str:
     if late and not str(error):
         return late
     if isinstance(error, httpx2.LocalProtocolError):  # its words quote the header, token and all
-        return "the request cannot be written in HTTP; has its token a line break?"
+        return "the request cannot be written in HTTP; check that its token has no line break"
     first: BaseException | None = error
     while first is not None:
         if isinstance(first, ssl.SSLCertVerificationError):

@@ -45,7 +45,7 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     `pods`: on each pod ("namespace/name") of two budgets. `down`: the workloads that miss pods
     while they move. `drain_seconds`: until each node's pods are Ready elsewhere, and have gone.
     `unread`: why nothing is known, and then nothing else is. `unread_objects`: single objects
-    without which all this was predicted."""
+    that could not be read, and that the forecast leaves out."""
 
     budgets: dict[str, Obstacle] = {}
     pods: dict[str, Obstacle] = {}

@@ -14,8 +14,8 @@ from pawl.workloads.facts import Part
 from pawl.workloads.graph import Edge
 
 SHARE = 10
-"""One in so many edges of cycles is left out at a time. One by one takes minutes for the 9,900
-edges of a hundred workloads that may all reach each other."""
+"""Each round removes the weakest tenth of the edges that lie in cycles. Each round searches the
+whole graph, and a hundred workloads that all reach each other have 9,900 edges."""
 
 
 class Place(Part, frozen=True, kw_only=True):

@@ -73,7 +73,8 @@ class Edge(Part, frozen=True, kw_only=True):
     def binds(self) -> bool:
         """Return whether the consumer waits for the provider's health, and not only for its turn.
 
-        Else any tenant could hold all pods on all nodes by one pod that is never Ready."""
+        Across namespaces it does not where the provider alone claims the edge: a tenant's pod that
+        is never Ready would stop every drain."""
         neighbours = self.consumer.partition("/")[0] == self.provider.partition("/")[0]
         return neighbours or any(e.source not in CLAIMED for e in self.evidence)
 
@@ -87,7 +88,7 @@ class Graph(Part, frozen=True, kw_only=True):
     misnamed: tuple[str, ...] = ()
 
     def providers(self) -> dict[str, list[str]]:
-        """Return for each consumer the providers that bind it."""
+        """Return for each consumer the providers whose health it waits for."""
         found: dict[str, list[str]] = defaultdict(list)
         for e in self.edges:
             if e.binds:

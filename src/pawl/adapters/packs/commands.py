@@ -81,9 +81,8 @@ async def run(
 
 
 async def _end(process: anyio.abc.Process, grace: float) -> None:
-    """End a command's process group: the shell that leads it goes at once, what it started may
-    not."""
-    with contextlib.suppress(ProcessLookupError, PermissionError):  # none is left of this user's
+    """End all processes of a command's group: SIGTERM, then SIGKILL after `grace` seconds."""
+    with contextlib.suppress(ProcessLookupError, PermissionError):  # all of ours have ended
         os.killpg(process.pid, signal.SIGTERM)
         with anyio.move_on_after(grace):
             while True:
