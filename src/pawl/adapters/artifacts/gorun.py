@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
 import signal
 import subprocess
 import time
@@ -13,9 +11,10 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import anyio
-from anyio.abc import ByteReceiveStream, Process
+from anyio.abc import ByteReceiveStream
 from anyio.streams.buffered import BufferedByteReceiveStream
 
+from pawl.adapters.process_groups import end_group
 from pawl.ports.artifacts import ArtifactProgress, Report
 
 STOP_WITHIN = 5.0
@@ -39,10 +38,17 @@ def _ignore(_: str) -> None:
 class Go:
     """The go command in one directory with one environment."""
 
-    def __init__(self, program: str, directory: Path, environment: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        program: str,
+        directory: Path,
+        environment: Mapping[str, str],
+        grace: float = STOP_WITHIN,
+    ) -> None:
         self._program = program
         self._directory = directory
         self._environment = dict(environment)
+        self._grace = grace
 
     async def run(
         self, *arguments: str, line: Callable[[str], None] = _ignore, may_fail: bool = False
@@ -70,8 +76,7 @@ class Go:
                 group.start_soon(_lines, process.stderr, line, last)
             code = await process.wait()
         except BaseException:
-            with anyio.CancelScope(shield=True):
-                await _end(process)
+            await end_group(process, signal.SIGTERM, self._grace)
             raise
         text = b"".join(out).decode(errors="replace")
         if code != 0 and not (may_fail and text):
@@ -98,15 +103,6 @@ async def _lines(stream: ByteReceiveStream, line: Callable[[str], None], last: d
         if text:
             last.append(text)
             line(text)
-
-
-async def _end(process: Process) -> None:
-    for sent in (signal.SIGTERM, signal.SIGKILL):
-        with contextlib.suppress(ProcessLookupError, PermissionError):
-            os.killpg(process.pid, sent)
-        with anyio.move_on_after(STOP_WITHIN):
-            await process.wait()
-            return
 
 
 class PackageCounter:

@@ -24,6 +24,7 @@ from typing import IO, Any
 import anyio
 import anyio.to_thread
 
+from pawl.adapters.process_groups import end_group
 from pawl.model.errors import PASSWORD, StepFailed, Unreachable
 from pawl.model.settings.machines import TerraformConfig
 from pawl.terraform.plan import IMAGE, TerraformPlan, read
@@ -55,7 +56,11 @@ class Terraform:
     """One root module. `kept` is a directory of pawl's own, for the saved plan and the log."""
 
     def __init__(
-        self, config: TerraformConfig, kept: Path, environment: Mapping[str, str] = os.environ
+        self,
+        config: TerraformConfig,
+        kept: Path,
+        environment: Mapping[str, str] = os.environ,
+        grace: float = GRACE,
     ) -> None:
         self._words = (*config.command, f"-chdir={config.directory}")
         self.directory = Path(config.directory)
@@ -66,7 +71,7 @@ class Terraform:
             **ALWAYS,
         }
         self.name = Path(config.command[0]).name
-        self._kept = kept
+        self._kept, self._grace = kept, grace
         self._saved: tuple[int, Path] | None = None
         """The plan that was made last, and the open file by which it is locked."""
 
@@ -221,9 +226,9 @@ class Terraform:
                 group.start_soon(drain, "out", process.stdout)
                 group.start_soon(drain, "error", process.stderr)
             await process.wait()
-        finally:
-            if process.returncode is None:
-                await _end(process)
+        except BaseException:  # on SIGINT it lets the state's lock go
+            await end_group(process, signal.SIGINT, self._grace)
+            raise
         if process.returncode:
             text = said["error"] or said["out"]
             raise StepFailed(self._complaint(words[0], text.decode(errors="replace")))
@@ -233,14 +238,3 @@ class Terraform:
         plain = " ".join(_STEERS.sub("", text).split())
         _, found, told = plain.partition("Error: ")
         return f"{self.name} {verb}: {PASSWORD.sub('…', told if found else plain)[:TOLD]}"
-
-
-async def _end(process: anyio.abc.Process) -> None:
-    """Interrupt it, so that it lets the state's lock go; kill it when it does not."""
-    with anyio.CancelScope(shield=True):
-        for number in (signal.SIGINT, signal.SIGKILL):
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, number)
-            with anyio.move_on_after(GRACE):
-                await process.wait()
-                return

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import anyio
 
+from pawl.adapters.process_groups import end_group
 from pawl.measure.pack import Ended
 
 LAST = 1 << 16
@@ -19,8 +20,6 @@ LAST = 1 << 16
 has logged stands before."""
 GRACE = 5.0
 """Seconds between SIGTERM and SIGKILL."""
-LOOK = 0.05
-"""Seconds between two looks at whether all have ended meanwhile."""
 
 
 async def run(
@@ -64,12 +63,11 @@ async def run(
                 await process.wait()
             if scope.cancelled_caught:
                 trouble = f"it did not end within {timeout:g} s"
-                await _end(process, grace)
+                await end_group(process, signal.SIGTERM, grace)
             group.cancel_scope.deadline = anyio.current_time() + grace
     finally:
         if process.returncode is None:
-            with anyio.CancelScope(shield=True):
-                await _end(process, grace)
+            await end_group(process, signal.SIGTERM, grace)
         with anyio.CancelScope(shield=True):
             await process.aclose()
     return Ended(
@@ -78,16 +76,3 @@ async def run(
         output=kept.decode(errors="replace").strip(),
         trouble=trouble,
     )
-
-
-async def _end(process: anyio.abc.Process, grace: float) -> None:
-    """End all processes of a command's group: SIGTERM, then SIGKILL after `grace` seconds."""
-    with contextlib.suppress(ProcessLookupError, PermissionError):  # all of ours have ended
-        os.killpg(process.pid, signal.SIGTERM)
-        with anyio.move_on_after(grace):
-            while True:
-                await anyio.sleep(LOOK)
-                os.killpg(process.pid, 0)
-        os.killpg(process.pid, signal.SIGKILL)
-    with anyio.move_on_after(grace):
-        await process.wait()

@@ -1,0 +1,72 @@
+"""A program that pawl interrupts is ended with all processes that it has started."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import anyio
+import pytest
+
+from pawl.adapters.artifacts.gorun import Go
+from pawl.adapters.machines.command import Terraform
+from pawl.model.settings.machines import TerraformConfig
+
+pytestmark = pytest.mark.anyio
+Start = Callable[[Path, float], Awaitable[object]]
+DEAF = "sh -c 'trap \"\" INT TERM; echo $$ >child; exec sleep 600' &"
+
+
+def terraform(program: Path, grace: float) -> Awaitable[object]:
+    config = TerraformConfig(directory=str(program.parent), command=(str(program),))
+    return Terraform(config, program.parent / "kept", {"PATH": os.defpath}, grace).prepare()
+
+
+def go(program: Path, grace: float) -> Awaitable[object]:
+    return Go(str(program), program.parent, {"PATH": os.defpath}, grace).run("build")
+
+
+def lives(pid: int) -> bool:
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] not in "ZX"
+    except OSError:
+        return False
+
+
+async def interrupt(start: Start, directory: Path, script: str, grace: float) -> int:
+    """Interrupt a script once it has written the file `child`; return the number in that."""
+    program, child = directory / "program", directory / "child"
+    program.write_text(f"#!/bin/sh\ncd {directory}\n{script}\n")
+    program.chmod(0o755)
+    async with anyio.create_task_group() as group:
+        group.start_soon(start, program, grace)
+        while not (child.exists() and child.read_text()):
+            await anyio.sleep(0.05)
+        await anyio.sleep(0.1)
+        group.cancel_scope.cancel()
+    return int(child.read_text())
+
+
+@pytest.mark.parametrize("start", [terraform, go])
+@pytest.mark.parametrize("then", ["wait", "exit"])
+async def test_a_child_that_ignores_the_signal_is_killed(
+    tmp_path: Path, start: Start, then: str
+) -> None:
+    child = await interrupt(start, tmp_path, f"{DEAF}\n{then}", grace=0.2)
+    for _ in range(100):
+        if not lives(child):
+            return
+        await anyio.sleep(0.05)
+    os.kill(child, signal.SIGKILL)
+    raise AssertionError("its child lives on")
+
+
+@pytest.mark.parametrize(("start", "name"), [(terraform, "INT"), (go, "TERM")])
+async def test_a_program_gets_its_own_signal_and_time_to_end(
+    tmp_path: Path, start: Start, name: str
+) -> None:
+    script = f"trap 'sleep 0.3; touch saved; exit' {name}; echo $$ >child; sleep 600"
+    await interrupt(start, tmp_path, script, grace=30.0)
+    assert (tmp_path / "saved").exists()
