@@ -92,7 +92,7 @@ def test_a_member_of_etcd_that_is_probed() -> None:
 def test_a_server_that_pawl_asks() -> None:
     async def go() -> None:
         async with talker(BODY, CHUNK) as (port, _), httpx2.AsyncClient() as client:
-            await whole(client, "GET", f"http://127.0.0.1:{port}/", most=MB)
+            await whole(client, "GET", f"http://127.0.0.1:{port}/", 30.0, most=MB)
 
     with pytest.raises(Unreachable, match="does not stop answering"):
         asyncio.run(go())
@@ -106,7 +106,7 @@ def test_a_packed_answer_is_unpacked_once() -> None:
 
     async def go() -> httpx2.Response:
         async with httpx2.AsyncClient(transport=httpx2.MockTransport(answer)) as client:
-            return await whole(client, "GET", "http://a/")
+            return await whole(client, "GET", "http://a/", 30.0)
 
     got = asyncio.run(go())
     assert (got.status_code, got.content, got.headers["x-a"]) == (201, b"all", "b")

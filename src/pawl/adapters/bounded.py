@@ -1,10 +1,13 @@
 """Answers of servers and hosts, read no further than a limit: whoever talks without end fills no
-memory of this machine."""
+memory of this machine, and whoever sends a byte now and then is given up."""
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any
 
+import anyio
 import httpx2
 
 from pawl.model.errors import Unreachable
@@ -13,21 +16,71 @@ MOST = 512 << 20
 """Bytes of an HTTP answer, unpacked: a page of 500 objects of the Kubernetes API, 1 MB each."""
 LONGEST = 64 << 20
 """Bytes of a line. An object has some 3 MB at most, an audit record that holds a list more."""
+SLOWEST = 16 << 10
+"""Bytes a second, unpacked, at which an answer may go on beyond its deadline: an eighth of a link
+of 1 Mbit/s, since several lists are read at once."""
+BEFORE = 60.0
+"""Seconds for what comes before a request is sent and has deadlines of its own: a credential
+plugin (30 s), a port forwarded by SSH, the connection."""
 
 
 async def whole(
-    client: httpx2.AsyncClient, method: str, url: str, *, most: int = MOST, **asked: Any
+    client: httpx2.AsyncClient,
+    method: str,
+    url: str,
+    seconds: float,
+    *,
+    most: int = MOST,
+    **asked: Any,
 ) -> httpx2.Response:
     """Send a request and return its answer as `read` does; `asked` goes to the client as it is."""
-    async with client.stream(method, url, **asked) as response:
-        return await read(response, most=most)
+    async with begin(client, method, url, seconds, **asked) as response:
+        return await read(response, seconds, most=most)
 
 
-async def read(response: httpx2.Response, *, most: int = MOST) -> httpx2.Response:
+@asynccontextmanager
+async def begin(
+    client: httpx2.AsyncClient,
+    method: str,
+    url: str,
+    seconds: float,
+    *,
+    before: float = BEFORE,
+    **asked: Any,
+) -> AsyncIterator[httpx2.Response]:
+    """Send a request and yield its answer with the body unread. Raises ReadTimeout unless all
+    headers have come after `before` and `seconds`: the client's own timeout is for each piece."""
+    async with AsyncExitStack() as stack:
+        try:
+            with anyio.fail_after(before + seconds):
+                response = await stack.enter_async_context(client.stream(method, url, **asked))
+        except TimeoutError as error:
+            raise httpx2.ReadTimeout("") from error
+        yield response
+
+
+async def paced(response: httpx2.Response, seconds: float) -> AsyncIterator[bytes]:
+    """Yield the pieces of a body. Raises Unreachable once it is `seconds` behind `SLOWEST`.
+
+    What came faster earns no time for later, and the caller's time between pieces is not counted.
+    """
+    pieces, left = response.aiter_bytes(), seconds
+    while True:
+        with anyio.move_on_after(left) as scope:
+            piece = await anext(pieces, None)
+        if scope.cancelled_caught:
+            raise Unreachable(f"{response.url} answers too slowly: under {SLOWEST >> 10} KB/s")
+        if piece is None:
+            return
+        left = min(seconds, scope.deadline - anyio.current_time() + len(piece) / SLOWEST)
+        yield piece
+
+
+async def read(response: httpx2.Response, seconds: float, *, most: int = MOST) -> httpx2.Response:
     """Return an answer that has begun with its whole body. Raises Unreachable for one of more than
-    `most` bytes, and the client's own errors."""
+    `most` bytes or one that is too slow for `paced`, and the client's own errors."""
     pieces, size = list[bytes](), 0
-    async for piece in response.aiter_bytes():
+    async for piece in paced(response, seconds):
         pieces.append(piece)
         size += len(piece)
         if size > most:

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import httpx2
 import msgspec
 
-from pawl.adapters.bounded import Lines, read, whole
+from pawl.adapters.bounded import Lines, begin, paced, read, whole
 from pawl.adapters.deadlines import unanswered, within
 from pawl.adapters.ways import Way, directly
 from pawl.model.errors import StepFailed, Unreachable
@@ -200,26 +200,24 @@ class Gateway:
         return self._decode(url, response, answer)
 
     async def snapshot(self, url: str, timeout: float) -> AsyncGenerator[bytes, None]:
-        """Yield the snapshot's bytes as they come; `timeout` is for each chunk. Close it (see
-        `contextlib.aclosing`). What fails where the bytes are put is no error of etcd's: it is not
-        seen here."""
+        """Yield the snapshot's bytes as they come; `timeout` is as `bounded.paced` has it. Close it
+        (see `contextlib.aclosing`). What fails where the bytes are put is no error of etcd's: it is
+        not seen here."""
+        path = f"{url}/v3/maintenance/snapshot"
         try:
-            async with self._client.stream(
-                "POST",
-                f"{url}/v3/maintenance/snapshot",
-                content=b"{}",
-                timeout=within(timeout),
+            async with begin(
+                self._client, "POST", path, timeout, content=b"{}", timeout=within(timeout)
             ) as response:
                 if response.status_code != 200:
-                    self._refuse(url, await read(response))
-                async for chunk in self._chunks(url, response):
+                    self._refuse(url, await read(response, timeout))
+                async for chunk in self._chunks(url, paced(response, timeout)):
                     yield chunk
         except (httpx2.HTTPError, OSError) as error:  # ssl.SSLError is an OSError
             raise self._unreachable(url, error, timeout) from error
 
-    async def _chunks(self, url: str, response: httpx2.Response) -> AsyncIterator[bytes]:
+    async def _chunks(self, url: str, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         lines = Lines(f"etcd at {url}")
-        async for data in response.aiter_bytes():
+        async for data in pieces:
             for line in lines.of(data):
                 if line.strip():
                     yield self._chunk(url, line)
@@ -239,7 +237,7 @@ class Gateway:
         for last in (False, True):
             try:
                 response = await whole(
-                    self._client, method, url, content=body, timeout=within(timeout)
+                    self._client, method, url, timeout, content=body, timeout=within(timeout)
                 )
             except (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError) as error:
                 # A kept connection that the member's last stop closed under us: once more, anew.

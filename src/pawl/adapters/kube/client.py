@@ -18,7 +18,7 @@ import httpx2
 import msgspec
 
 from pawl import __version__
-from pawl.adapters.bounded import Lines, read, whole
+from pawl.adapters.bounded import Lines, begin, paced, read, whole
 from pawl.adapters.deadlines import unanswered, within
 from pawl.adapters.kube.credentials import auth_of, impersonation
 from pawl.adapters.kube.followed import Followed
@@ -66,8 +66,9 @@ class KubeBusy(KubeRefused, Unreachable):
 
 class KubeClient:
     """`endpoint` is the common one ("": the kubeconfig's); `servers` gives API servers' own URLs,
-    which are tried in turn when nothing answers there. `timeout` is the deadline of one request.
-    `gathered` keeps the lists while somebody gathers them. `way` leads there."""
+    which are tried in turn when nothing answers there. `timeout` is the deadline of one request;
+    a large answer may take longer (`bounded.paced`). `gathered` keeps the lists while somebody
+    gathers them. `way` leads there."""
 
     def __init__(
         self,
@@ -151,22 +152,23 @@ class KubeClient:
         """Yield the body line by line; the connection is dropped when the caller stops. Only "\\n"
         ends a line: an object may hold whatever else Python takes for an end.
 
-        `silence`: seconds without a line that end it, if not the client's timeout.
+        `silence` makes it a watch, which may be as slow as it likes: it ends after so many seconds
+        in which nothing came.
         """
         url = f"{base}{path}"
-        timeout = httpx2.Timeout(self.timeout, read=silence or self.timeout)
+        seconds = silence or self.timeout
+        timeout = httpx2.Timeout(self.timeout, read=seconds)
+        asked: dict[str, Any] = {"params": params, "timeout": timeout, "extensions": self._verified}
         try:
-            async with self._client.stream(
-                "GET", url, params=params, timeout=timeout, extensions=self._verified
-            ) as response:
+            async with begin(self._client, "GET", url, seconds, **asked) as response:
                 if response.status_code != 200:
-                    self._refuse(path, await read(response))
+                    self._refuse(path, await read(response, self.timeout))
                 lines = Lines(url)
-                async for data in response.aiter_bytes():
+                async for data in response.aiter_bytes() if silence else paced(response, seconds):
                     for line in lines.of(data):
                         yield line.decode("utf-8", "replace")
         except httpx2.ReadTimeout as error:
-            raise Unreachable(unanswered(url, error, silence or self.timeout)) from error
+            raise Unreachable(unanswered(url, error, seconds)) from error
         except (httpx2.HTTPError, OSError) as error:
             raise self._unreachable(url, error) from error
 
@@ -290,6 +292,7 @@ class KubeClient:
                     self._client,
                     method,
                     url,
+                    self.timeout,
                     params=params,
                     content=body,
                     headers=headers,

@@ -82,6 +82,7 @@ class Http:
                     self._client,
                     method,
                     f"{self.url}{path}",
+                    self._config.timeout,
                     data=form,
                     content=body,
                     headers=headers,

@@ -1,0 +1,111 @@
+"""A server that sends a byte now and then is given up; a large answer on a slow link arrives."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import json
+import ssl
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from pathlib import Path
+
+import httpx2
+import pytest
+from support_kube import fake_api
+
+from pawl.adapters.bounded import SLOWEST, begin
+from pawl.adapters.etcd import Gateway
+from pawl.adapters.kube import KubeClient
+from pawl.model.errors import Unreachable
+from pawl.model.settings.access import EtcdConfig
+
+pytestmark = pytest.mark.anyio
+SECONDS = 1.0
+PAUSE = 0.05
+PIECES = 40
+"""Enough of them for twice the clients' deadline."""
+OK = b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n"
+Clients = tuple[KubeClient, Gateway, str]
+Call = Callable[[KubeClient, Gateway, str], Awaitable[object]]
+
+
+@contextlib.asynccontextmanager
+async def slowly(directory: Path, pieces: Sequence[bytes]) -> AsyncIterator[Clients]:
+    """Yield both clients, and the URL of a server that pauses after each piece of its answer."""
+
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(OSError), contextlib.closing(writer):
+            await reader.readuntil(b"\r\n\r\n")
+            for piece in pieces:
+                writer.write(piece)
+                await writer.drain()
+                await asyncio.sleep(PAUSE)
+
+    async with fake_api(directory, {}) as (_, kubeconfig):
+        ca, crt, key = (str(directory / name) for name in ("ca.crt", "api.crt", "api.key"))
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(crt, key)
+        async with await asyncio.start_server(serve, "127.0.0.1", 0, ssl=context) as server:
+            url = f"https://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+            kube = KubeClient(kubeconfig, url, SECONDS)
+            etcd = Gateway(EtcdConfig(ca=ca, cert=crt, key=key), SECONDS)
+            async with contextlib.aclosing(kube), contextlib.aclosing(etcd):
+                yield kube, etcd, url
+
+
+async def listed(kube: KubeClient, _: Gateway, url: str) -> object:
+    return await kube.raw("/api/v1/pods", base=url)
+
+
+async def metrics(kube: KubeClient, _: Gateway, url: str) -> object:
+    return [line async for line in kube.lines("/metrics", url)]
+
+
+async def watched(kube: KubeClient, _: Gateway, url: str) -> object:
+    return [line async for line in kube.lines("/api/v1/pods", url, silence=SECONDS)]
+
+
+async def status(_: KubeClient, etcd: Gateway, url: str) -> object:
+    return await etcd.status(url)
+
+
+async def snapshot(_: KubeClient, etcd: Gateway, url: str) -> object:
+    return b"".join([chunk async for chunk in etcd.snapshot(url, SECONDS)])
+
+
+@pytest.mark.parametrize("call", [listed, metrics, status, snapshot])
+async def test_an_answer_that_comes_byte_by_byte_is_given_up(tmp_path: Path, call: Call) -> None:
+    """What came quickly at first earns no time for the rest."""
+    async with slowly(tmp_path, [OK + b" " * 100 * SLOWEST, *[b" "] * PIECES, b"{}"]) as clients:
+        with pytest.raises(Unreachable, match="too slowly"):
+            await call(*clients)
+
+
+@pytest.mark.parametrize("call", [watched, snapshot])
+async def test_so_is_a_refusal(tmp_path: Path, call: Call) -> None:
+    async with slowly(tmp_path, [OK.replace(b"200", b"403"), *[b" "] * PIECES]) as clients:
+        with pytest.raises(Unreachable, match="too slowly"):
+            await call(*clients)
+
+
+async def test_so_are_headers(tmp_path: Path) -> None:
+    pieces = [b"HTTP/1.1 200 OK\r\nx: ", *[b"a"] * PIECES, b"\r\n\r\n"]
+    async with slowly(tmp_path, pieces) as (_, _, url):
+        trusted = ssl.create_default_context(cafile=tmp_path / "ca.crt")
+        async with httpx2.AsyncClient(verify=trusted, trust_env=False) as client:
+            with pytest.raises(httpx2.ReadTimeout):
+                async with begin(client, "GET", url, SECONDS, before=0.0):
+                    pass
+
+
+@pytest.mark.parametrize("call", [listed, metrics, status, snapshot])
+async def test_a_large_answer_may_take_longer_than_the_deadline(tmp_path: Path, call: Call) -> None:
+    line = json.dumps({"result": {"blob": base64.b64encode(b"db").decode()}}).encode()
+    async with slowly(tmp_path, [OK, *[b" " * SLOWEST] * PIECES, line + b"\n"]) as clients:
+        assert await call(*clients)
+
+
+async def test_a_watch_stays_open_however_little_it_hears(tmp_path: Path) -> None:
+    async with slowly(tmp_path, [OK, *[b"{}\n"] * PIECES]) as clients:
+        assert await watched(*clients) == ["{}"] * PIECES
