@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import signal
 import time
 from pathlib import Path
 from threading import Thread, Timer
@@ -14,7 +15,7 @@ import anyio
 import pytest
 
 from pawl.engine.run_journal import Narrator, RunJournal
-from pawl.model.errors import PawlError
+from pawl.model.errors import JournalLost, PawlError
 from pawl.model.events import StepDone
 from pawl.report.evidence import Note
 from support_postgres import Postgres, journal_in
@@ -149,6 +150,85 @@ def test_what_others_took_during_an_outage_is_taken_back_once_it_is_free(
     other.give_back("eu-3")
     one.look()
     assert not third.take("eu-3")
+
+
+def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
+    postgres: Postgres, tmp_path: Path
+) -> None:
+    import psycopg
+
+    from pawl.adapters.store.postgres import Database, key
+    from pawl.adapters.store.postgres_journal import PostgresJournal
+
+    patient, hasty = (Database(postgres.url, patience, locked=0.1) for patience in (60.0, 0.0))
+    assert patient.take("eu-5")
+    with psycopg.connect(postgres.url, autocommit=True) as admin:
+        admin.execute("SELECT pg_advisory_lock(%s)", [key(f"turn {tmp_path}")])
+        admin.execute("SET idle_session_timeout = '20s'")  # so that a test that fails ends too
+        with pytest.raises(JournalLost, match="lock timeout"):
+            PostgresJournal(hasty, str(tmp_path)).append(FIRST)
+        Timer(0.5, admin.close).start()
+        journal = PostgresJournal(patient, str(tmp_path))
+        journal.append(SECOND)
+    assert journal.events("a") == (SECOND,)
+    assert patient.lost() == 0, "it has kept its connection, and so its clusters"
+
+
+def test_a_statement_that_takes_too_long_is_ended(postgres: Postgres) -> None:
+    from pawl.adapters.store.postgres import Database
+
+    with pytest.raises(JournalLost, match="statement timeout"):
+        Database(postgres.url, patience=0.0, slow=1.0).ask("SELECT pg_sleep(10)")
+
+
+def test_a_server_that_hangs_is_left_for_a_new_connection(postgres: Postgres) -> None:
+    """Its kernel still answers, so neither TCP nor the server's own timeouts end the wait."""
+    from pawl.adapters.store.postgres import Database
+
+    database = Database(postgres.url, locked=0.1, slow=1.0)
+    assert database.take("eu-6")
+    [(hangs,)] = database.ask("SELECT pg_backend_pid()")
+    os.kill(hangs, signal.SIGSTOP)
+    wakes = Timer(12.0, os.kill, [hangs, signal.SIGCONT])  # so that a test that fails ends too
+    wakes.start()
+    try:
+        assert database.ask("SELECT pg_backend_pid()") != [(hangs,)]
+    finally:
+        wakes.cancel()
+        os.kill(hangs, signal.SIGCONT)
+    assert database.lost() == 1
+
+
+def test_who_makes_the_tables_is_not_waited_for_without_end(postgres: Postgres) -> None:
+    import psycopg
+
+    from pawl.adapters.store.postgres import Database, key
+
+    url = f"{postgres.url.rpartition('/')[0]}/empty"
+    with psycopg.connect(postgres.url, autocommit=True) as admin:
+        admin.execute("CREATE DATABASE empty")
+    with psycopg.connect(url, autocommit=True) as other:
+        other.execute("SELECT pg_advisory_lock(%s)", [key("tables")])
+        other.execute("SET idle_session_timeout = '20s'")
+        with pytest.raises(JournalLost, match=r"cannot be opened.*lock timeout"):
+            Database(url, patience=0.0, locked=0.1).ask("SELECT 1")
+    assert Database(url).ask("SELECT count(*) FROM pawl.events") == [(0,)]
+
+
+def test_old_measurements_are_deleted_however_many_they_are(
+    postgres: Postgres, tmp_path: Path
+) -> None:
+    from pawl.adapters.store.fleet_prober import FORGOTTEN, FleetProber
+    from pawl.adapters.store.postgres import Database
+
+    database, cluster = Database(postgres.url), str(tmp_path)
+    database.ask(
+        "INSERT INTO pawl.probes SELECT %s, 'old', n, n, 0, 0, '' FROM generate_series(0, %s) n",
+        cluster,
+        FORGOTTEN,
+    )
+    anyio.run(FleetProber(tmp_path, tmp_path, database, cluster).keep)
+    assert not database.ask("SELECT 1 FROM pawl.probes WHERE cluster = %s", cluster)
 
 
 def test_a_database_that_is_not_there_is_a_sentence() -> None:

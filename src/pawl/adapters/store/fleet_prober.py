@@ -25,6 +25,8 @@ AT_ONCE = 1_000_000
 """Bytes that are copied at once, before they are compressed."""
 KEPT = 90 * 86_400.0
 """Seconds for which the database keeps what was measured: about 4 MB for each hour of a run."""
+FORGOTTEN = 5_000
+"""Rows that one statement deletes, some 55 MB: all of a fleet would take longer than one may."""
 
 
 class FleetProber(ProberProcess):
@@ -111,10 +113,14 @@ class FleetProber(ProberProcess):
     def _forget(self) -> None:
         """Delete what is too old by the server's clock: it is that of all clusters."""
         with contextlib.suppress(PawlError):
-            self._database.ask(
-                "DELETE FROM pawl.probes WHERE ends < extract(epoch FROM clock_timestamp()) - %s",
+            while self._database.ask(
+                "DELETE FROM pawl.probes WHERE ctid = ANY(ARRAY(SELECT ctid FROM pawl.probes "
+                "WHERE ends < extract(epoch FROM clock_timestamp())::float8 - %s LIMIT %s)) "
+                "RETURNING 1",
                 KEPT,
-            )
+                FORGOTTEN,
+            ):
+                pass
 
     def _copy(self) -> None:
         """Copy the whole lines that the database lacks, and has not forgotten. What fails is copied

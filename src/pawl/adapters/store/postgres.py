@@ -10,6 +10,8 @@ whole is not this, but the Lease and the epochs on its hosts.
 from __future__ import annotations
 
 import contextlib
+import os
+import socket
 import threading
 import time
 from collections import Counter
@@ -37,6 +39,12 @@ BRIEF = 2.0
 AWAY = 5.0
 """Seconds after such a wait in which nobody asks again. Nobody waits again before it is back: runs
 that have given up start what they had stopped, and are not to be held up."""
+LOCKED = 5.0
+"""Seconds for which a statement waits for a lock of somebody else, as long as for a connection.
+Writers have their turn for one statement, and who works on a cluster is asked without waiting."""
+SLOW = 30.0
+"""Seconds for a statement and its answer. A server that has not even said so `LOCKED` seconds later
+hangs, and its connection is ended."""
 AGAIN = 0.25
 SETTLES = 3.0
 """Seconds after an outage in which nobody takes what others had: each asks every `AGAIN` s."""
@@ -58,6 +66,8 @@ entries; the store's address may say otherwise."""
 PROVEN = {"sslmode": "verify-full"}
 """Whoever answers in the database's place could approve any plan, on every cluster. libpq itself
 would take an answer without TLS. It asks for none at a socket of this machine."""
+_LATE = (psycopg.errors.LockNotAvailable, psycopg.errors.QueryCanceled)
+"""The server has taken the statement back after `LOCKED` or `SLOW`; the session keeps its locks."""
 FORMAT = "format 1"
 
 TABLES: LiteralString = """
@@ -110,10 +120,23 @@ def database(url: str) -> Database:
     return Database(url)
 
 
+def _hang_up(line: socket.socket) -> None:
+    """End a connection, so that whoever waits for its answer gets an error."""
+    with contextlib.suppress(OSError):
+        line.shutdown(socket.SHUT_RDWR)
+
+
 class Database:
     """One connection, which threads may share. Every failure is a `PawlError`."""
 
-    def __init__(self, url: str, patience: float = PATIENCE, fresh: float = FRESH) -> None:
+    def __init__(
+        self,
+        url: str,
+        patience: float = PATIENCE,
+        fresh: float = FRESH,
+        locked: float = LOCKED,
+        slow: float = SLOW,
+    ) -> None:
         """Connect with the first question, and make the tables where there are none.
 
         `patience`: seconds for which it is waited for when it goes away later. `fresh`: seconds for
@@ -123,6 +146,7 @@ class Database:
         here = all(map(is_loopback, str(told.get("host", "")).split(",")))
         self._settings: dict[str, Any] = {**_NETWORK, **({} if here else PROVEN), **told}
         self._patience, self._fresh = patience, fresh
+        self._locked, self._slow = locked, slow
         self._turn = threading.RLock()
         self._held: Counter[int] = Counter()
         self._lacking: set[int] = set()
@@ -143,8 +167,8 @@ class Database:
             self._db.close()
 
     def ask(self, query: LiteralString, *values: object) -> list[Any]:
-        """Return the rows of one statement. While the connection is lost it is asked again: it may
-        have been obeyed already."""
+        """Return the rows of one statement. While the connection is lost or the statement is late,
+        it is asked again: it may have been obeyed already."""
         with self._turn:
             until, why = self._away
             if time.monotonic() < until:
@@ -157,24 +181,50 @@ class Database:
                         self._db = self._connected()
                     if self._lacking:
                         self._hold_again(self._db)
-                    answer = self._db.execute(query, values)
+                    rows = self._rows(self._db, query, *values)
                     self._away = 0.0, ""
-                    return answer.fetchall() if answer.description else []
+                    return rows
                 except psycopg.Error as error:
                     said = " ".join(str(error).split()).rstrip(".?")
                     how = "fails" if self._db else "cannot be opened"
                     failed = JournalLost(f"the journal {self} {how}: {said}. {SAFE}")
-                    if self._db and not self._db.closed:
+                    if self._db and not self._db.closed and not isinstance(error, _LATE):
                         raise failed from error
                     if time.monotonic() > gives_up:
                         self._away = time.monotonic() + AWAY, str(failed)
                         raise failed from error
                 time.sleep(AGAIN)
 
+    def _rows(self, db: psycopg.Connection[Any], query: str, *values: object) -> list[Any]:
+        """Return the rows of one statement, or end the connection of a server that hangs.
+
+        The server's timeouts do not work then, and TCP notices nothing while its kernel answers."""
+        with socket.socket(fileno=os.dup(db.fileno())) as line:
+            ends = threading.Timer(self._slow + self._locked, _hang_up, [line])
+            ends.start()
+            try:
+                answer = db.execute(query.encode(), values or None)
+            finally:
+                ends.cancel()
+        return answer.fetchall() if answer.description else []
+
     def _connected(self) -> psycopg.Connection[Any]:
         """Return a new connection, which is to hold what the lost one held."""
         db = psycopg.connect(make_conninfo(**self._settings), autocommit=True)
-        db.execute(f"SET idle_session_timeout = '{self._silent}s'")
+        try:
+            self._prepare(db)
+        except BaseException:
+            db.close()  # it may hold the lock for making the tables
+            raise
+        return db
+
+    def _prepare(self, db: psycopg.Connection[Any]) -> None:
+        """Set the timeouts of a new session; make the tables, or note that one was lost."""
+        self._rows(
+            db,
+            f"SET idle_session_timeout = '{self._silent}s'; SET lock_timeout = '{self._locked}s'; "
+            f"SET statement_timeout = '{self._slow}s'",
+        )
         if self._db is None:
             self._make_tables(db)
         else:
@@ -182,24 +232,25 @@ class Database:
             self._lost += 1
             self._settles = time.monotonic() + SETTLES
             # A standby may lack the last entries, and readers go on after the numbers they had.
-            db.execute(
+            self._rows(
+                db,
                 "SELECT nextval(pg_get_serial_sequence('pawl.events', 'id')) "
-                "FROM generate_series(1, 100)"
+                "FROM generate_series(1, 100)",
             )
-        return db
 
     def _hold_again(self, db: psycopg.Connection[Any]) -> None:
         """Take what a lost connection held. Until the server has missed that one it keeps its
         locks, and others may be quicker: what is not free is asked for again next time."""
-        answers = db.execute(
-            "SELECT k, pg_try_advisory_lock(k) FROM unnest(%s::bigint[]) k", [list(self._lacking)]
+        answers = self._rows(
+            db, "SELECT k, pg_try_advisory_lock(k) FROM unnest(%s::bigint[]) k", list(self._lacking)
         )
         self._lacking = {one for one, got in answers if not got}
 
     def _make_tables(self, db: psycopg.Connection[Any]) -> None:
-        [(found, newest)] = db.execute(
+        [(found, newest)] = self._rows(
+            db,
             "SELECT obj_description(to_regclass('pawl.events'), 'pg_class'), "
-            "to_regclass('pawl.probes')"
+            "to_regclass('pawl.probes')",
         )
         if found not in (None, FORMAT):
             raise PawlError(
@@ -207,9 +258,9 @@ class Database:
                 f"{FORMAT}): use that pawl, or another database."
             )
         if newest is None:  # two who make them at once would be in each other's way
-            db.execute(f"SELECT pg_advisory_lock({key('tables')})")
-            db.execute(TABLES)
-            db.execute(f"SELECT pg_advisory_unlock({key('tables')})")
+            self._rows(db, f"SELECT pg_advisory_lock({key('tables')})")
+            self._rows(db, TABLES)
+            self._rows(db, f"SELECT pg_advisory_unlock({key('tables')})")
 
     def asks_often(self) -> None:
         """Have the server miss this process sooner, from its first question on: it is a worker."""
@@ -238,7 +289,7 @@ class Database:
                 self._lacking.discard(one)
                 with contextlib.suppress(psycopg.Error):  # a lost connection holds nothing
                     assert self._db is not None
-                    self._db.execute("SELECT pg_advisory_unlock(%s)", [one])
+                    self._rows(self._db, "SELECT pg_advisory_unlock(%s)", one)
 
     def lost(self) -> int:
         """Return how often the connection was lost, and with it what was held."""
