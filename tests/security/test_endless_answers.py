@@ -12,16 +12,18 @@ import httpx2
 import pytest
 
 from pawl.adapters.bounded import Lines, whole
+from pawl.adapters.prometheus.http import Http
 from pawl.compat.adapters.scan.audit import AuditLog, blocks, remote
 from pawl.compat.scan.facts import Missed
 from pawl.model.errors import Unreachable
+from pawl.model.settings.metrics import MetricsConfig
 from pawl.model.settings.probes import ServiceProbe
 from pawl.probes.http1 import Http1Connection
 from pawl.probes.services import NodeList, ServiceLane
 from pawl.probes.transport import Ask, TryFailed
 
 MB = 1 << 20
-ENDLESS = 256 * MB
+ENDLESS = 320 * MB
 """Bytes after which these servers give up, so that a test that fails ends too."""
 BODY = b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n"
 
@@ -95,6 +97,17 @@ def test_a_server_that_pawl_asks() -> None:
             await whole(client, "GET", f"http://127.0.0.1:{port}/", 30.0, most=MB)
 
     with pytest.raises(Unreachable, match="does not stop answering"):
+        asyncio.run(go())
+
+
+def test_a_metrics_server() -> None:
+    async def go() -> None:
+        async with talker(BODY, CHUNK) as (port, _):
+            config = MetricsConfig(url=f"http://127.0.0.1:{port}", timeout=600.0)
+            async with contextlib.aclosing(Http("Prometheus", config.url, config)) as http:
+                await http.request("GET", "/api/v1/query")
+
+    with pytest.raises(Unreachable, match="over 256 MB"):
         asyncio.run(go())
 
 

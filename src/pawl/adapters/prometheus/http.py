@@ -27,6 +27,9 @@ from pawl.model.settings.metrics import MetricsConfig
 CLOCK_OFF = 15.0
 """Seconds by which the server's clock may differ from ours: the usual scrape interval, so that what
 was measured before a change is never taken for what came after it."""
+MOST = 256 << 20
+"""Bytes of an answer, unpacked. The largest is that of a gate over all pods: an hour at a step of
+15 s is 241 points of 35 bytes for each, so 30,000 pods fit."""
 
 
 class Http:
@@ -83,6 +86,7 @@ class Http:
                     method,
                     f"{self.url}{path}",
                     self._config.timeout,
+                    most=MOST,
                     data=form,
                     content=body,
                     headers=headers,
