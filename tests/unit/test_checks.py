@@ -311,6 +311,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H010", W, host("worker-1", epoch=3_000_000_000), GOAL),
     ("H017", W, part("cp-1", "kube-scheduler", pod=True, flags=("--v=4",)), GOAL),
     ("H018", B, part("cp-1", "kube-scheduler", pod=True, chosen=""), GOAL),
+    ("H019", B, part("cp-1", "kube-scheduler", pod=True, pulls="tag"), GOAL),
     ("H015", W, host("worker-1", awaits_reboot=True), GOAL),
     ("H016", B, of(machines=(REPLACED,)), GOAL),
     ("H009", B, part("etcd-1", "etcd", state="failed"), GOAL),
@@ -454,6 +455,22 @@ def test_a_control_planes_own_kubelet_may_ask_the_api_server_beside_it() -> None
 def test_static_pods_may_run_in_containerd_and_in_cri_o() -> None:
     for runtime in ("containerd://2.1.4", "cri-o://1.34.2"):
         assert "PAWL-C019" not in found("C019", pods_in(runtime)(), GOAL)
+
+
+@pytest.mark.parametrize(
+    ("pulls", "chosen", "target", "refused"),
+    [
+        ("tag", GOAL.etcd, GOAL, True),
+        ("digest", GOAL.etcd, GOAL, False),
+        ("digest", "3.5.33", GOAL, True),  # the next image is named without a digest
+        ("tag", "3.5.33", replace(GOAL, etcd=""), False),
+    ],
+)
+def test_a_pod_may_pull_at_each_start_by_a_digest_that_stays(
+    pulls: str, chosen: str, target: Target, refused: bool
+) -> None:
+    state = part("etcd-1", "etcd", pod=True, pulls=pulls, runs=chosen, chosen=chosen)()
+    assert ("PAWL-H019" in found("H019", state, target)) is refused
 
 
 def test_flags_that_no_step_writes_may_hold_anything() -> None:

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pawl.adapters.hosts.runtimes.manifest import Manifest
-from pawl.adapters.hosts.runtimes.pods import Container, Seen
+from pawl.adapters.hosts.runtimes.pods import Container, Seen, facts_of
 from pawl.model.errors import StepFailed
 from pawl.model.facts.images import image_of, version_of
 
@@ -45,6 +45,21 @@ def test_image_and_flags_are_read() -> None:
     assert found.version == "1.36.0"
     assert found.flags[0] == "--advertise-address=198.18.0.11"
     assert len(found.flags) == 3
+
+
+@pytest.mark.parametrize(
+    ("behind", "pulls"),
+    [
+        ("", ""),
+        ("\n    imagePullPolicy: IfNotPresent", ""),
+        ("\n    imagePullPolicy: Always", "tag"),
+        ("@sha256:ab12\n    imagePullPolicy: 'Always'", "digest"),
+    ],
+)
+def test_what_each_start_pulls_is_read(behind: str, pulls: str) -> None:
+    text = API_SERVER.replace(":v1.36.0", f":v1.36.0{behind}")
+    text = text.replace(":v9", ":v9\n    imagePullPolicy: Always")  # of another container
+    assert facts_of("kube-apiserver", "cp-1", text, {}, Seen("", ""))["pulls"] == pulls
 
 
 def test_another_release_changes_the_tag_alone() -> None:

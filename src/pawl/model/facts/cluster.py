@@ -173,7 +173,9 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     pod of the host's kubelet. `by_environment`: each flag comes as an environment variable of its
     own, and one that the program does not know is passed over. `grace`: seconds after which the
     kubelet kills a static pod that was told to end, where its manifest has
-    `terminationGracePeriodSeconds`. `logs` is the command that shows on that host what it says.
+    `terminationGracePeriodSeconds`. `pulls`: by what each start asks the registry for its image,
+    where its manifest has `imagePullPolicy: Always`. `logs` is the command that shows on that host
+    what it says.
     """
 
     component: str
@@ -188,6 +190,7 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     by_pawl: bool = False
     pod: bool = False
     grace: float | None = None
+    pulls: Literal["", "tag", "digest"] = ""
     by_environment: bool = False
     logs: str = ""
 

@@ -81,3 +81,26 @@ def released(facts: Facts) -> Iterator[Finding]:
                     "(`kubeadm config images list`); a digest may stand behind it.",
                     where=facts.flags_at(host.name, it.component),
                 )
+
+
+@check(H019="a static pod pulls its image at each start")
+def pulled_again(facts: Facts) -> Iterator[Finding]:
+    """Find static pods that would ask the registry again after their image was compared. A digest
+    prevents that only while the release stays: the next one is named by its tag alone."""
+    for host in facts.state.hosts:
+        for it in host.installed:
+            member = it.component == "etcd"
+            touched = facts.touches_etcd if member else facts.touches_control_plane
+            goal = facts.target.etcd if member else facts.target.kubernetes
+            pinned = it.pulls == "digest" and it.version == it.chosen == goal
+            if touched and it.pulls and not pinned:
+                yield finding(
+                    "H019",
+                    f"{it.component} on {host.name}",
+                    "has `imagePullPolicy: Always`: its kubelet pulls the tag of the new release "
+                    "again after pawl has compared the image, so the registry could start another "
+                    "program.",
+                    "Set `imagePullPolicy: IfNotPresent` in the manifest, as kubeadm does, on one "
+                    "host after the other: the pod restarts.",
+                    where=facts.flags_at(host.name, it.component),
+                )

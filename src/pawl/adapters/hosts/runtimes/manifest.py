@@ -16,7 +16,7 @@ import yaml
 from pawl.adapters.yaml_file import demand_shallow
 from pawl.model.errors import StepFailed
 from pawl.model.facts.flags import LONGEST, name_of, normal
-from pawl.model.facts.images import image_of, version_of
+from pawl.model.facts.images import digest_of, image_of, version_of
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 """In Python alone, reading the manifests at each look took a quarter of a run's own time."""
@@ -32,7 +32,7 @@ class Manifest:
     def __init__(self, text: str, component: str) -> None:
         self.text = text
         self.component = component
-        self._spec, self._image, self._command = self._find()
+        self._spec, self._container, self._image, self._command = self._find()
 
     @property
     def image(self) -> str:
@@ -55,6 +55,15 @@ class Manifest:
         value = _child(self._spec, _GRACE)
         told = str(value.value) if isinstance(value, yaml.ScalarNode) else ""
         return float(told) if told.isascii() and told.isdigit() and len(told) < 10 else None
+
+    @property
+    def pulls(self) -> str:
+        """Return by what each start pulls the image, "tag" or "digest"; "" where one that lies on
+        the host is taken."""
+        policy = _child(self._container, "imagePullPolicy")
+        if policy is None or policy.value != "Always":
+            return ""
+        return "digest" if digest_of(self.image) else "tag"
 
     def with_version(self, version: str) -> Manifest:
         """Return the manifest with the image of another release from the same place."""
@@ -120,7 +129,7 @@ class Manifest:
         first = self.text.rfind("\n", 0, word.start_mark.index) + 1
         return first, f"{self.text}\n".index("\n", word.end_mark.index) + 1
 
-    def _find(self) -> tuple[yaml.MappingNode, yaml.ScalarNode, yaml.SequenceNode]:
+    def _find(self) -> tuple[yaml.MappingNode, yaml.Node, yaml.ScalarNode, yaml.SequenceNode]:
         try:
             demand_shallow(self.text)
             root = yaml.compose(self.text, _LOADER)
@@ -140,7 +149,7 @@ class Manifest:
             ):
                 if sum(len(word.value) + 1 for word in command.value) > LONGEST:  # by aliases
                     raise self._unusual(f"its command has more than {LONGEST:,} letters")
-                return spec, image, command
+                return spec, container, image, command
         raise self._unusual(f"it has no container {self.component} with an image and a command")
 
     def _replaced(self, node: yaml.ScalarNode, value: str) -> Manifest:

@@ -135,6 +135,7 @@ def facts_of(
     else:
         image = manifest.image
         facts |= {"chosen": manifest.version, "flags": manifest.flags, "grace": manifest.grace}
+        facts["pulls"] = manifest.pulls
     if runs:
         facts["runs"] = seen.version(runs, image)
     if component in placed:
