@@ -88,7 +88,7 @@ class Says:
     async def run(self, *_: object, **__: object) -> Ran:
         return self._ran
 
-    async def run_timed(self, *_: object, **__: object) -> tuple[Ran, float, float]:
+    async def ask_timed(self, *_: object, **__: object) -> tuple[Ran, float, float]:
         return self._ran, 0.0, 1.0
 
 

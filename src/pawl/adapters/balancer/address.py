@@ -59,7 +59,7 @@ class MovingAddress:
     async def _member(self, host: str) -> BalancerMember:
         address = self._config.address
         argv = ["/bin/sh", "-c", LOOK, "sh", address, str(self._port), self._config.mover]
-        told = (await self._guard.run(host, argv)).split()
+        told = (await self._guard.ask(host, argv)).split()
         return BalancerMember(
             name=host,
             address=with_port(address, self._port),

@@ -3,6 +3,9 @@
 Another SSH user than root gets there by `sudo`, which must ask for nothing. Whether it lets him is
 found out when the connection is made, so that no command has to think of it.
 
+Each command that changes something has a session and a `sudo` of its own, so that the host logs it.
+Those that only read, and come often, share one shell (`ask`).
+
 A connection that missed a deadline serves nobody anew, for behind a silent peer it cannot be told
 from a dead one.
 Who uses it already keeps it: a question that was late must not break off an upload beside it.
@@ -13,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shlex
+import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
@@ -25,6 +29,7 @@ from msgspec.structs import force_setattr
 
 from pawl.adapters.deadlines import cause
 from pawl.adapters.hosts.inventory import Inventory
+from pawl.adapters.hosts.kept_shell import Ended, KeptShell, TooLong
 from pawl.adapters.hosts.login import LOGIN_SECONDS, jump_host, log_in
 from pawl.model.errors import Unreachable
 from pawl.model.settings.access import SshConfig
@@ -88,6 +93,9 @@ class Connections:
         self._login = login
         self.inventory = inventory
         self._open: dict[str, asyncssh.SSHClientConnection] = {}
+        self._idle: dict[str, KeptShell] = {}
+        self._crowded: set[str] = set()
+        """Hosts that have refused a session: no shell is kept there."""
         self._jump: asyncssh.SSHClientConnection | None = None
         self._users: Counter[asyncssh.SSHClientConnection] = Counter()
         self._locks: dict[str, asyncio.Lock] = {}
@@ -148,7 +156,7 @@ class Connections:
         """Run a command by its argument list; `timeout` covers connecting too. A file that is open
         for reading is sent piece by piece."""
         async with self._use(name, timeout) as connection:
-            process = await self._begun(connection, argv)
+            process = await self._begun(name, connection, argv)
             with contextlib.suppress(BrokenPipeError):  # it may end without reading all
                 if isinstance(stdin, str | bytes):
                     process.stdin.write(stdin.encode() if isinstance(stdin, str) else stdin)
@@ -191,29 +199,49 @@ class Connections:
         async with self._use(name, timeout) as connection:
             return str((connection.get_extra_info("sockname") or ("",))[0])
 
-    async def run_timed(
+    async def ask(self, name: str, argv: Sequence[str], *, timeout: float, stdin: str = "") -> Ran:
+        """Run a command that changes nothing in the host's kept shell; otherwise as `run`.
+
+        It may be run twice, and `sudo` does not log it. `Ran.code` is above 128 after a signal.
+        """
+        ran, _, _ = await self.ask_timed(name, argv, timeout=timeout, stdin=stdin)
+        return ran
+
+    async def ask_timed(
         self,
         name: str,
         argv: Sequence[str],
         *,
         timeout: float,
         stdin: str,
-        clock: Callable[[], float],
+        clock: Callable[[], float] = time.time,
         most: int = MOST,
     ) -> tuple[Ran, float, float]:
-        """As `run`, with the local times before sending and at the first byte of the answer, which
+        """As `ask`, with the local times before sending and at the first byte of the answer, which
         has `most` bytes at most."""
+        most = min(most, self._most)
         async with self._use(name, timeout) as connection:
-            process = await self._begun(connection, argv)
-            before = clock()
-            process.stdin.write(stdin.encode())
-            process.stdin.write_eof()
-            first = await process.stdout.readline()
-            answered = clock()
-            rest, err = await _whole(name, process, min(most, self._most))
-            code = process.exit_status
-            ran = Ran(code=code if code is not None else -1, out=_text(first) + rest, err=err)
-            return ran, before, answered
+            if idle := self._idle.pop(name, None):
+                with contextlib.suppress(Ended):  # somebody may have ended it while it waited
+                    told = await _answered(name, idle, argv, stdin, most, clock)
+                    self._keep(name, connection, idle)
+                    return told
+            shell = KeptShell(await self._begun(name, connection, ["/bin/sh"]))
+            try:
+                told = await _answered(name, shell, argv, stdin, most, clock)
+            except Ended as ended:
+                self._drop(name, connection)
+                why = line(_text(ended.args[0])[-300:]) or "its SSH connection broke"
+                raise Unreachable(f"{name} did not finish its answer: {why}") from None
+            self._keep(name, connection, shell)
+            return told
+
+    def _keep(self, name: str, connection: asyncssh.SSHClientConnection, shell: KeptShell) -> None:
+        """Keep a shell for the next question, or close it where it would be in the way."""
+        if self._open.get(name) is not connection or name in self._idle or name in self._crowded:
+            shell.close()
+        else:
+            self._idle[name] = shell
 
     @asynccontextmanager
     async def process(
@@ -221,10 +249,10 @@ class Connections:
     ) -> AsyncIterator[asyncssh.SSHClientProcess[bytes]]:
         """Yield a running command, for callers that talk to it or read a long answer."""
         async with self._use(name, timeout) as connection:
-            yield await self._begun(connection, argv)
+            yield await self._begun(name, connection, argv)
 
     async def _begun(
-        self, connection: asyncssh.SSHClientConnection, argv: Sequence[str]
+        self, name: str, connection: asyncssh.SSHClientConnection, argv: Sequence[str]
     ) -> asyncssh.SSHClientProcess[bytes]:
         """Start a command, as soon as the host lets one more run on this connection: sshd has a
         limit (MaxSessions), and refuses who comes beyond it."""
@@ -233,6 +261,10 @@ class Connections:
             try:
                 return await connection.create_process(self._as_root(argv), encoding=None)
             except asyncssh.ChannelOpenError:
+                if idle := self._idle.pop(name, None):
+                    idle.close()
+                if not connection.is_closed():
+                    self._crowded.add(name)
                 alone = alone + 1 if self._users[connection] <= 1 else 0
                 if connection.is_closed() or alone > ALONE:
                     raise
@@ -289,7 +321,7 @@ class Connections:
         user = self._ssh.user
         if user == "root":
             return
-        asked = await self._begun(connection, ["/bin/sh", "-c", ":"])
+        asked = await self._begun(name, connection, ["/bin/sh", "-c", ":"])
         _, err = await _whole(name, asked, PIECE)
         if asked.exit_status == 0:
             return
@@ -319,6 +351,7 @@ class Connections:
             return
         if self._open.get(name) is connection:
             del self._open[name]
+            self._idle.pop(name, None)
         if connection not in self._users:
             connection.abort()
 
@@ -341,8 +374,33 @@ class Connections:
             *(c.wait_closed() for c in self._open.values()), return_exceptions=True
         )
         self._open.clear()
+        self._idle.clear()
         if self._jump is not None:
             self._jump.close()
+
+
+async def _answered(
+    name: str,
+    shell: KeptShell,
+    argv: Sequence[str],
+    stdin: str,
+    most: int,
+    clock: Callable[[], float],
+) -> tuple[Ran, float, float]:
+    """Run a command in a shell; return what `ask_timed` does. The shell is closed if that fails."""
+    times = [clock()]
+    try:
+        code, out, err = await shell.run(argv, stdin, most, lambda: times.append(clock()))
+    except BaseException as error:
+        shell.close()
+        if isinstance(error, TooLong):
+            raise _too_long(name, most) from None
+        raise
+    return Ran(code=code, out=_text(out), err=_text(err)), times[0], times[1]
+
+
+def _too_long(name: str, most: int) -> Unreachable:
+    return Unreachable(f"{name} does not stop talking: over {most >> 20} MB came")
 
 
 async def _whole(
@@ -363,7 +421,7 @@ async def _whole(
                 size += len(piece)
                 if size > most:
                     process.close()
-                    raise Unreachable(f"{name} does not stop talking: over {most >> 20} MB came")
+                    raise _too_long(name, most)
         return _text(b"".join(kept))
 
     out, err = await asyncio.gather(read(process.stdout), read(process.stderr))

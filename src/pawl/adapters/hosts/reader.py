@@ -92,7 +92,7 @@ class HostReader:
         the space is read all the same.
         """
         brief = known is not None and known.reachable and not known.missing
-        ran, before, answered = await self._connections.run_timed(
+        ran, before, answered = await self._connections.ask_timed(
             host.name,
             ["/bin/sh", "-s", "--", *self._arguments(host, brief, disks)],
             timeout=self._timeout,

@@ -223,18 +223,18 @@ class SshHosts:
 
     async def listens(self, host: str, port: int) -> bool | None:
         argv = ["ss", "-Hltn", "sport", "=", f":{port}"]
-        ran = await self.connections.run(host, argv, timeout=self.call_seconds)
+        ran = await self.connections.ask(host, argv, timeout=self.call_seconds)
         return bool(ran.out.strip()) if ran.code == 0 else None
 
     async def uptime(self, host: str) -> float:
-        ran = await self.connections.run(host, ["cat", "/proc/uptime"], timeout=self.call_seconds)
+        ran = await self.connections.ask(host, ["cat", "/proc/uptime"], timeout=self.call_seconds)
         told = _UPTIME.match(ran.out)
         if told is None:
             raise Unreachable(f"{host} does not tell its uptime: {ran.said}")
         return float(told[1])
 
     async def installing(self, host: str) -> str:
-        told = await self.run(host, ["/bin/sh", "-c", INSTALLING])
+        told = await self.ask(host, ["/bin/sh", "-c", INSTALLING])
         return line(told.partition("\n")[0])
 
     async def restore_snapshot(
@@ -309,11 +309,14 @@ class SshHosts:
     # -- commands, sockets and files, for other adapters -------------------------------------
 
     async def run(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
-        """Return what a command prints that changes nothing. Raises `StepFailed` where it fails."""
+        """Run a command that needs no guard; return what it prints, or raise `StepFailed`."""
         ran = await self.connections.run(host, argv, timeout=seconds or self.call_seconds)
-        if ran.code != 0:
-            raise StepFailed(f"{argv[0]} failed on {host}: {ran.said or line(ran.out[-2000:])}")
-        return ran.out
+        return _printed(host, argv, ran)
+
+    async def ask(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
+        """As `run`, for a command that only reads (`Connections.ask`)."""
+        ran = await self.connections.ask(host, argv, timeout=seconds or self.call_seconds)
+        return _printed(host, argv, ran)
 
     async def send(self, host: str, local: Path, remote: str) -> None:
         """Write a file of this machine to a new path there, for root alone to read."""
@@ -334,18 +337,18 @@ class SshHosts:
     async def ask_socket(self, host: str, socket: str, question: str, timeout: float) -> str:
         """Send a read-only question to a unix socket on the host; return the answer."""
         argv = ["/bin/sh", "-c", _ASK, "sh", socket]
-        ran = await self.connections.run(host, argv, timeout=timeout, stdin=f"{question}\n")
+        ran = await self.connections.ask(host, argv, timeout=timeout, stdin=f"{question}\n")
         return self._judge(host, f"ask {socket}", ran)
 
     async def read_file(self, host: str, path: str) -> str | None:
         """Return the file's text, None if there is no file. Raises `StepFailed` where it cannot be
         read, or could not be written back as it was."""
         argv = ["/bin/sh", "-c", _READ, "sh", path]
-        ran = await self.connections.run(host, argv, timeout=self.call_seconds)
+        ran = await self.connections.ask(host, argv, timeout=self.call_seconds)
         if ran.code != 0:
             raise StepFailed(f"{path} on {host} cannot be read: {ran.said}")
         if not ran.out:
-            exists = await self.connections.run(
+            exists = await self.connections.ask(
                 host, ["test", "-e", path], timeout=self.call_seconds
             )
             return "" if exists.code == 0 else None
@@ -362,3 +365,10 @@ class SshHosts:
         old = "absent" if before is None else hashlib.sha256(before.encode()).hexdigest()
         new = hashlib.sha256(after.encode()).hexdigest()
         await self.guarded(host, epoch, "write", path, old, new, stdin=after)
+
+
+def _printed(host: str, argv: Sequence[str], ran: Ran) -> str:
+    """Return a command's standard output; raise `StepFailed` if it failed."""
+    if ran.code != 0:
+        raise StepFailed(f"{argv[0]} failed on {host}: {ran.said or line(ran.out[-2000:])}")
+    return ran.out

@@ -61,7 +61,7 @@ async def extract(
 async def same(hosts: SshHosts, host: str, image: str, directory: str) -> bool | None:
     """Return whether the name still means the image whose programs lie in `directory`; None where
     they came from none. Reads only."""
-    said = await hosts.run(host, ["/bin/sh", "-c", COMPARE, "sh", image, directory, ""])
+    said = await hosts.ask(host, ["/bin/sh", "-c", COMPARE, "sh", image, directory, ""])
     return said.strip() == "same" if said.strip() else None
 
 

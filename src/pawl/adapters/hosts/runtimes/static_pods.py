@@ -355,7 +355,7 @@ class StaticPods:
         """Return what a script says that begins with `_CRICTL`."""
         node = (await self._hosts.connections.inventory.find(host)).node_name
         argv = ["/bin/sh", "-c", script, "sh", component, f"{component}-{node}", *more]
-        return await self._hosts.run(host, argv, seconds=seconds)
+        return await self._hosts.ask(host, argv, seconds=seconds)
 
     async def _manifest(self, host: str, component: str) -> Manifest:
         """Return the manifest that a start takes: one that was changed, else the one in place."""

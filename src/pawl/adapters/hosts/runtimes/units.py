@@ -145,7 +145,7 @@ class Units:
     async def listed(self, host: str, directory: str) -> Sums:
         """Return the sums of the files in a directory of the host."""
         argv = ["/bin/sh", "-c", hashing.LISTING, "sh", directory]
-        return hashing.parsed(await self._hosts.run(host, argv, seconds=hashing.SECONDS))
+        return hashing.parsed(await self._hosts.ask(host, argv, seconds=hashing.SECONDS))
 
     async def _placed(self, host: str, component: str) -> tuple[str, Sums]:
         """Return the version of the plain file that the unit starts, and the sums of the release's
@@ -153,7 +153,7 @@ class Units:
         file = self._layout.program_of(component)
         names = RELEASED_WITH.get(component, (component,))
         argv = ["/bin/sh", "-c", PLACED, "sh", file, *names]
-        said, _, sums = (await self._hosts.run(host, argv, seconds=hashing.SECONDS)).partition("\n")
+        said, _, sums = (await self._hosts.ask(host, argv, seconds=hashing.SECONDS)).partition("\n")
         version = reported(said.rpartition(" ")[2]) or ""
         if said and not version:
             raise StepFailed(
@@ -167,7 +167,7 @@ class Units:
 
     async def program(self, host: str, component: str) -> str:
         argv = ["/bin/sh", "-c", hashing.PROGRAM, "sh", self._layout.unit_of(component)]
-        return (await self._hosts.run(host, argv, seconds=hashing.SECONDS)).strip()
+        return (await self._hosts.ask(host, argv, seconds=hashing.SECONDS)).strip()
 
     async def accepts_flags(
         self, host: str, component: str, version: str, flags: Sequence[str]
@@ -277,5 +277,5 @@ class Units:
 
     async def _active_state(self, host: str, unit: str) -> str:
         argv = ["systemctl", "show", "-p", "ActiveState", "--", unit]
-        ran = await self._hosts.connections.run(host, argv, timeout=self._hosts.call_seconds)
+        ran = await self._hosts.connections.ask(host, argv, timeout=self._hosts.call_seconds)
         return ran.out.strip().partition("=")[2] or "unknown"

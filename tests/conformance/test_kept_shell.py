@@ -1,0 +1,121 @@
+"""Questions to a host share one shell, over a real sshd."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import anyio
+import pytest
+from support_sshd import SSHD, USERS, sshd
+
+from pawl.adapters.hosts import Connections, Inventory
+from pawl.model.errors import Unreachable
+from pawl.model.settings.access import SshConfig
+from pawl.model.settings.machines import HostConfig
+
+pytestmark = [
+    pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),
+    pytest.mark.skipif(os.geteuid() != 0, reason="sshd needs root to log in"),
+    pytest.mark.anyio,
+]
+H1 = HostConfig(name="h1", address="127.0.0.1", roles=("worker",))
+WORDS = ["", "'", '"', "\\", "a\nb", "}; echo x; {", "$(id) `id` $HOME", "%s%n", "-n", "é\x81", "*"]
+
+
+@pytest.fixture(scope="module", params=USERS)
+def server(
+    tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
+) -> Iterator[SshConfig]:
+    with sshd(tmp_path_factory.mktemp("sshd"), user=request.param) as config:
+        yield config
+
+
+@pytest.fixture
+async def connections(server: SshConfig) -> AsyncIterator[Connections]:
+    made = Connections(server, Inventory([H1]), most=4 << 20)
+    yield made
+    await made.aclose()
+
+
+async def shell_of(connections: Connections) -> int:
+    """Return the process id of the shell that runs the next question."""
+    return int((await connections.ask("h1", ["sh", "-c", "echo $PPID"], timeout=20)).out)
+
+
+async def test_one_shell_answers_them_all_as_root(connections: Connections) -> None:
+    first = await shell_of(connections)
+    assert (await connections.ask("h1", ["id", "-u"], timeout=20)).out == "0\n"
+    assert (await connections.ask("h1", ["no-such-program"], timeout=20)).code == 127
+    assert (await connections.ask("h1", ["sh"], timeout=20, stdin="cd /tmp; exit 3")).code == 3
+    assert await shell_of(connections) == first
+
+
+@pytest.mark.parametrize(
+    ("argv", "stdin"),
+    [
+        (["printf", "<%s>", *WORDS], ""),
+        (["cat"], "".join(WORDS)),
+        (["cat"], ""),
+        (["cat"], "many\n" * 200_000),
+        (["true"], "not read\n" * 200_000),
+        (["sh", "-c", "printf 12; printf 3 >&2; exit 78"], ""),
+    ],
+    ids=["words", "input", "no input", "long", "input that is not read", "no line ends"],
+)
+async def test_an_answer_is_that_of_a_session_of_its_own(
+    connections: Connections, argv: list[str], stdin: str
+) -> None:
+    alone = await connections.run("h1", argv, timeout=60, stdin=stdin)
+    for _ in range(2):
+        assert await connections.ask("h1", argv, timeout=60, stdin=stdin) == alone
+
+
+async def test_questions_at_once_get_their_own_answers(connections: Connections) -> None:
+    asked = [connections.ask("h1", ["echo", str(n)], timeout=60) for n in range(6)]
+    assert [int(ran.out) for ran in await asyncio.gather(*asked)] == list(range(6))
+
+
+async def test_an_answer_that_nobody_waits_for_is_not_taken_for_the_next(
+    connections: Connections,
+) -> None:
+    await shell_of(connections)
+    with anyio.move_on_after(0.2):
+        await connections.ask("h1", ["sh", "-c", "sleep 0.5; echo late"], timeout=20)
+    assert (await connections.ask("h1", ["echo", "next"], timeout=20)).out == "next\n"
+
+
+async def test_a_shell_that_somebody_has_ended_is_replaced(connections: Connections) -> None:
+    first = await shell_of(connections)
+    os.kill(first, signal.SIGKILL)
+    assert await shell_of(connections) != first
+
+
+async def test_half_an_answer_is_none(connections: Connections) -> None:
+    with pytest.raises(Unreachable, match="h1 did not finish its answer"):
+        await connections.ask("h1", ["sh", "-c", "echo half; kill -KILL $PPID"], timeout=20)
+    assert (await connections.ask("h1", ["echo", "back"], timeout=20)).out == "back\n"
+
+
+@pytest.mark.parametrize("argv", [["yes"], ["sh", "-c", "yes >&2"]])
+async def test_an_answer_without_end_fills_no_memory(
+    connections: Connections, argv: list[str]
+) -> None:
+    with pytest.raises(Unreachable, match="does not stop talking"):
+        await connections.ask("h1", argv, timeout=60)
+    assert (await connections.ask("h1", ["echo", "x"], timeout=20)).out == "x\n"
+
+
+async def test_it_gives_way_where_a_host_allows_one_session(tmp_path: Path) -> None:
+    with sshd(tmp_path, sessions=1) as config:
+        connections = Connections(config, Inventory([H1]))
+        await shell_of(connections)
+        for _ in range(3):
+            assert (await connections.run("h1", ["true"], timeout=20)).code == 0
+            slow = connections.ask("h1", ["sleep", "0.2"], timeout=20)
+            both = await asyncio.gather(slow, connections.run("h1", ["true"], timeout=20))
+            assert [ran.code for ran in both] == [0, 0]
+        await connections.aclose()
