@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 import signal
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 ROOT = Path("/sys/fs/cgroup")
@@ -91,16 +92,18 @@ def _groups(lab: str, machine: str | None) -> list[Path]:
 
 def pids(lab: str, machine: str | None = None) -> set[int]:
     """Every process of the machine, or of the whole lab, in any hierarchy."""
-    found: set[int] = set()
+    return set(each_pid(lab, machine))
+
+
+def each_pid(lab: str, machine: str | None = None) -> Iterator[int]:
+    """Yield the same, once for each hierarchy; groups are read only as far as the caller goes."""
     for group in _groups(lab, machine):
         for directory, _, _ in os.walk(group):
             try:
                 text = Path(directory, "cgroup.procs").read_text()
             except OSError:
                 continue
-            found.update(int(p) for p in text.split())
-    found.discard(0)
-    return found
+            yield from filter(None, map(int, text.split()))
 
 
 def kill(lab: str, machine: str | None = None) -> None:

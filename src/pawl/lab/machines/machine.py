@@ -84,7 +84,7 @@ class LabMachine:
 
     def leader(self) -> int | None:
         """Pid, on the host, of the machine's own PID 1."""
-        for pid in sorted(cgroups.pids(self.lab.name, self.name)):
+        for pid in cgroups.each_pid(self.lab.name, self.name):
             try:
                 status = Path(f"/proc/{pid}/status").read_text()
             except OSError:
