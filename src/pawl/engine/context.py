@@ -222,17 +222,24 @@ class Context:
         stop: Why | None = None,
         safe: bool = False,
         parts: frozenset[Part] = EVERYTHING,
+        hosts_every: float = 0.0,
     ) -> ClusterState:
         """Look until `why` answers "" `times` in a row; `Late` with its last reason after
         `seconds`. `stop` ends the wait early with its reason (a crash loop needs no deadline).
         `safe`: the run may be stopped while this wait lasts. `parts`: all that `why` and `stop`
-        look at, beside the hosts."""
+        look at, beside the hosts. `hosts_every`: seconds between two readings of the hosts for as
+        long as there is a reason to wait. Looks that find none begin `every` seconds apart."""
         deadline = self.now() + seconds
-        good = 0
+        good, hosts_due = 0, self.now()
         while True:
             if safe:
                 self.safe_point()
-            state = await self.look(*hosts, parts=parts)
+            began = self.now()
+            if good or began >= min(hosts_due, deadline):
+                state = await self.look(*hosts, parts=parts)
+                hosts_due = self.now() + hosts_every
+            else:
+                state = await self.look(parts=parts)
             reason = why(state)
             good = 0 if reason else good + 1
             if good >= times:
@@ -243,4 +250,4 @@ class Context:
                 self.waiting(reason)
                 if self.now() >= deadline:
                     raise Late(f"{reason} This did not change for {seconds:.0f} s.")
-            await self.sleep(every)
+            await self.sleep(every if reason else max(0.0, began + every - self.now()))

@@ -33,6 +33,9 @@ from pawl.steps.reachability import reachable, silent
 
 CRASHES = 2
 """Restarts by the host itself that make a crash loop (measured; docs/safety.md)."""
+HOST_EVERY = 1.0
+"""Seconds between two readings of a host while a component starts there that tells its health
+itself. A reading takes about 0.1 s of the host's processors, which the start needs (measured)."""
 TURNS = 12
 """More than the five states need; a state that keeps coming back is somebody else's doing."""
 
@@ -117,19 +120,25 @@ async def perform(ctx: Context, swap: Swap) -> None:
     """Bring the component to the target and wait until it is healthy; else go back and raise."""
     host = await _bring(ctx, swap)
     try:
-        await swap.started()
-        await ctx.until(
-            swap.healthy,
-            swap.host,
-            seconds=swap.seconds,
-            times=3,
-            stop=fell(host, swap.component),
-            parts=swap.parts,
-        )
+        await _until_healthy(ctx, swap, swap.healthy, host)
     except Late as late:
         await _go_back(ctx, swap, str(late))
     if other := await programs.other(ctx, swap.place(swap.target)):
         raise StepFailed(f"{other} Somebody changes files there: find out who, then: pawl resume.")
+
+
+async def _until_healthy(ctx: Context, swap: Swap, healthy: Why, host: Host) -> None:
+    """Wait until the component is healthy three times in a row; `host` is as before its start."""
+    await swap.started()
+    await ctx.until(
+        healthy,
+        swap.host,
+        seconds=swap.seconds,
+        times=3,
+        stop=fell(host, swap.component),
+        parts=swap.parts,
+        hosts_every=HOST_EVERY if swap.parts else 0.0,
+    )
 
 
 async def _bring(ctx: Context, swap: Swap) -> Host:
@@ -265,15 +274,7 @@ async def _go_back(ctx: Context, swap: Swap, what: str) -> None:
         host = await reachable(ctx, swap.host)
         await set_flags(ctx, host, swap.component, swap.flags_before)
         await start(ctx, swap.host, swap.component)
-        await swap.started()
-        await ctx.until(
-            back,
-            swap.host,
-            seconds=swap.seconds,
-            times=3,
-            stop=fell(host, swap.component),
-            parts=swap.parts,
-        )
+        await _until_healthy(ctx, swap, back, host)
     except Temporary:
         raise
     except (StepFailed, Unreachable) as error:

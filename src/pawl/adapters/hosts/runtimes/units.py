@@ -27,7 +27,7 @@ from pawl.model.text import line
 from pawl.model.version import reported
 from pawl.ports.hosts import Delivery, Release, StagedFile
 
-POLL_SECONDS = 0.1
+POLL_SECONDS = 0.05
 PROBE_SECONDS = 60.0
 """For a binary that is asked about flags: 0.2 s on an idle core, with its file in memory."""
 START_SECONDS = 60.0
@@ -49,6 +49,16 @@ for name; do
 	[ ! -f "$name" ] || printf '%s  %s\\n' "$(digest <"$name")" "$name"
 done
 """
+ENDS = """\
+pid=$(systemctl show -p MainPID -- "$1") turns=0
+pid=${pid#*=}
+while [ "${pid:-0}" -gt 0 ] && [ -e "/proc/$pid" ] && [ "$turns" -lt 20 ]; do
+	sleep 0.05
+	turns=$((turns + 1))
+done
+"""
+"""Waits up to a second for the end of a unit's process. The kernel is asked, because each
+`systemctl` takes 15 ms of a processor from a component that is about to end."""
 KILLED = (-1, 124)
 """`Ran.code` where `timeout` had to end the command: that of GNU takes the SIGKILL itself too, and
 that of uutils (Ubuntu since 25.10) says 124."""
@@ -235,6 +245,8 @@ class Units:
         await self._hosts.guarded(host, epoch, *order, stdin=sums, since=since)
         end = time.monotonic() + timeout
         while True:
+            ends = ["/bin/sh", "-c", ENDS, "sh", unit]
+            await self._hosts.connections.ask(host, ends, timeout=self._hosts.call_seconds)
             state = await self._active_state(host, unit)
             if state in ("inactive", "failed"):
                 return
