@@ -15,8 +15,9 @@ hits both.
           machine, `kubectl drain`, the old one removed.
 `still`   nothing at all, for as long: what the machine under the lab does by itself.
 
-After the last pawl roll the same lab tells what the programs need by themselves (bench/_needs.py);
-pawl's overhead is what its run took beyond that. Read medians and ratios, not seconds.
+After the last pawl roll the same lab, under the same load, tells what the programs need by
+themselves (bench/_needs.py); pawl's overhead is what its run took beyond that. Read medians and
+ratios, not seconds.
 """
 
 from __future__ import annotations
@@ -225,7 +226,11 @@ def roll(given: argparse.Namespace, way: str, last: bool, cache: Path) -> dict[s
             raise RuntimeError(f"{handle.path} holds nothing of the roll")
         result["figures"] = figures(measured)
         if way == "pawl" and last:
-            result["needs"] = _needs.measure(config, given.kubernetes, ssh_of(config), lab)
+            handle = process.start(config, process.directory(Path(config.state)))
+            try:
+                result["needs"] = _needs.measure(config, given.kubernetes, ssh_of(config), lab)
+            finally:
+                process.stop(handle)
         return result
     finally:
         call(*PAWL, "lab", "down", "--name", lab, quiet=True)
