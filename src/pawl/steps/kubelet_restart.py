@@ -20,7 +20,7 @@ from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.ports.observer import Part
 from pawl.steps import api_server, controllers, etcd_health
-from pawl.steps.component import Untouched, fell, start, stop
+from pawl.steps.component import HOST_EVERY, Untouched, fell, start, stop
 from pawl.steps.reachability import reachable
 
 PARTS: frozenset[Part] = api_server.SERVING | etcd_health.ETCD
@@ -85,6 +85,7 @@ async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
             seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
             stop=fell(found, name),
             parts=PARTS,
+            hosts_every=0.0 if name in CONTROLLERS else HOST_EVERY,
         )
 
     for turn in _turns(pods):

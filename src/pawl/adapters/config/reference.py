@@ -73,7 +73,8 @@ pawl: pawl.yaml:
   Scaling groups of [AWS](aws.md) ([how to add one](extending.md#a-cloud)).
 
 ```
-# /etc/sudoers.d/pawl; each command is logged, unless a third line says `Defaults:ops !syslog`.
+# /etc/sudoers.d/pawl. Each change is logged as a command of its own; what pawl reads often
+# comes through one `/bin/sh` that stays open, and only its start is logged.
 # sudo-rs (Ubuntu since 25.10) knows the first line alone, and needs no other.
 ops ALL=(root) NOPASSWD: ALL
 Defaults:ops !requiretty
