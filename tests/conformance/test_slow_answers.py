@@ -7,6 +7,7 @@ import base64
 import contextlib
 import json
 import ssl
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 
@@ -14,7 +15,7 @@ import httpx2
 import pytest
 from support_kube import fake_api
 
-from pawl.adapters.bounded import SLOWEST, begin
+from pawl.adapters.bounded import SLOWEST, begin, paced
 from pawl.adapters.etcd import Gateway
 from pawl.adapters.kube import KubeClient
 from pawl.model.errors import Unreachable
@@ -109,3 +110,14 @@ async def test_a_large_answer_may_take_longer_than_the_deadline(tmp_path: Path, 
 async def test_a_watch_stays_open_however_little_it_hears(tmp_path: Path) -> None:
     async with slowly(tmp_path, [OK, *[b"{}\n"] * PIECES]) as clients:
         assert await watched(*clients) == ["{}"] * PIECES
+
+
+async def test_a_stall_of_this_process_is_not_the_fault_of_the_server() -> None:
+    async def body() -> AsyncIterator[bytes]:
+        time.sleep(2 * SECONDS)
+        yield b" " * (SLOWEST // 2)
+        await asyncio.sleep(0.001)
+        yield b"{}"
+
+    response = httpx2.Response(200, content=body(), request=httpx2.Request("GET", "https://api"))
+    assert len([piece async for piece in paced(response, SECONDS)]) == 2

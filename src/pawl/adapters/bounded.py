@@ -72,7 +72,8 @@ async def paced(response: httpx2.Response, seconds: float) -> AsyncIterator[byte
             raise Unreachable(f"{response.url} answers too slowly: under {SLOWEST >> 10} KB/s")
         if piece is None:
             return
-        left = min(seconds, scope.deadline - anyio.current_time() + len(piece) / SLOWEST)
+        rest = max(0.0, scope.deadline - anyio.current_time())  # this process may have stalled
+        left = min(seconds, rest + len(piece) / SLOWEST)
         yield piece
 
 
