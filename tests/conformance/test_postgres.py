@@ -177,8 +177,10 @@ def test_a_lock_of_somebody_else_is_waited_for_as_a_database_that_is_away(
 def test_a_statement_that_takes_too_long_is_ended(postgres: Postgres) -> None:
     from pawl.adapters.store.postgres import Database
 
+    database = Database(postgres.url, patience=0.0, slow=1.0)
     with pytest.raises(JournalLost, match="statement timeout"):
-        Database(postgres.url, patience=0.0, slow=1.0).ask("SELECT pg_sleep(10)")
+        database.ask("SELECT pg_sleep(10)")
+    assert database.ask("SELECT 1") == [(1,)], "for others the database is not away"
 
 
 def test_a_server_that_hangs_is_left_for_a_new_connection(postgres: Postgres) -> None:

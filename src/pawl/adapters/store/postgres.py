@@ -66,8 +66,6 @@ entries; the store's address may say otherwise."""
 PROVEN = {"sslmode": "verify-full"}
 """Whoever answers in the database's place could approve any plan, on every cluster. libpq itself
 would take an answer without TLS. It asks for none at a socket of this machine."""
-_LATE = (psycopg.errors.LockNotAvailable, psycopg.errors.QueryCanceled)
-"""The server has taken the statement back after `LOCKED` or `SLOW`; the session keeps its locks."""
 FORMAT = "format 1"
 
 TABLES: LiteralString = """
@@ -167,7 +165,7 @@ class Database:
             self._db.close()
 
     def ask(self, query: LiteralString, *values: object) -> list[Any]:
-        """Return the rows of one statement. While the connection is lost or the statement is late,
+        """Return the rows of one statement. While the connection is lost or another holds a lock,
         it is asked again: it may have been obeyed already."""
         with self._turn:
             until, why = self._away
@@ -188,7 +186,8 @@ class Database:
                     said = " ".join(str(error).split()).rstrip(".?")
                     how = "fails" if self._db else "cannot be opened"
                     failed = JournalLost(f"the journal {self} {how}: {said}. {SAFE}")
-                    if self._db and not self._db.closed and not isinstance(error, _LATE):
+                    locked = isinstance(error, psycopg.errors.LockNotAvailable)
+                    if self._db and not self._db.closed and not locked:
                         raise failed from error
                     if time.monotonic() > gives_up:
                         self._away = time.monotonic() + AWAY, str(failed)
