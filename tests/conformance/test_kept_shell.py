@@ -88,6 +88,26 @@ async def test_an_answer_that_nobody_waits_for_is_not_taken_for_the_next(
     assert (await connections.ask("h1", ["echo", "next"], timeout=20)).out == "next\n"
 
 
+async def test_sessions_that_were_being_opened_are_not_left_open(tmp_path: Path) -> None:
+    with sshd(tmp_path, sessions=1) as config:
+        connections = Connections(config, Inventory([H1]))
+        for turns in range(1, 4):
+            await connections.run("h1", ["true"], timeout=20)
+            await asyncio.sleep(0.1)  # sshd counts a session for a moment after its end
+            asked = asyncio.create_task(connections.ask("h1", ["true"], timeout=20))
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            asked.cancel()
+            await asyncio.wait([asked])
+            assert (await connections.run("h1", ["true"], timeout=20)).code == 0
+        await connections.aclose()
+
+
+async def test_a_nul_is_refused_and_not_dropped(connections: Connections) -> None:
+    with pytest.raises(ValueError, match="NUL"):
+        await connections.ask("h1", ["cat"], timeout=20, stdin="a\0b")
+
+
 async def test_a_shell_that_somebody_has_ended_is_replaced(connections: Connections) -> None:
     first = await shell_of(connections)
     os.kill(first, signal.SIGKILL)

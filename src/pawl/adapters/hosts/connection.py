@@ -42,6 +42,8 @@ TURN_SECONDS = 0.05
 ALONE = 40
 """Such tries while nobody else's command is in the way: sshd counts one for a moment longer than it
 runs, so with `MaxSessions 1` it had refused every third of those that follow each other."""
+CROWDED = 60.0
+"""Seconds after a refused session in which a kept shell would take the place of the next one."""
 ODD = "\\'\n!$x"
 """What shells that are not like sh misread between quotes."""
 MOST = 256 << 20
@@ -94,8 +96,8 @@ class Connections:
         self.inventory = inventory
         self._open: dict[str, asyncssh.SSHClientConnection] = {}
         self._idle: dict[str, KeptShell] = {}
-        self._crowded: set[str] = set()
-        """Hosts that have refused a session: no shell is kept there."""
+        self._crowded: dict[str, float] = {}
+        """Until when no shell is kept on a host that has refused a session."""
         self._jump: asyncssh.SSHClientConnection | None = None
         self._users: Counter[asyncssh.SSHClientConnection] = Counter()
         self._locks: dict[str, asyncio.Lock] = {}
@@ -202,7 +204,8 @@ class Connections:
     async def ask(self, name: str, argv: Sequence[str], *, timeout: float, stdin: str = "") -> Ran:
         """Run a command that changes nothing in the host's kept shell; otherwise as `run`.
 
-        It may be run twice, and `sudo` does not log it. `Ran.code` is above 128 after a signal.
+        It may be run twice, and must leave no process behind. `sudo` does not log it. `Ran.code` is
+        above 128 after a signal.
         """
         ran, _, _ = await self.ask_timed(name, argv, timeout=timeout, stdin=stdin)
         return ran
@@ -238,7 +241,8 @@ class Connections:
 
     def _keep(self, name: str, connection: asyncssh.SSHClientConnection, shell: KeptShell) -> None:
         """Keep a shell for the next question, or close it where it would be in the way."""
-        if self._open.get(name) is not connection or name in self._idle or name in self._crowded:
+        crowded = time.monotonic() < self._crowded.get(name, 0.0)
+        if crowded or name in self._idle or self._open.get(name) is not connection:
             shell.close()
         else:
             self._idle[name] = shell
@@ -260,11 +264,14 @@ class Connections:
         while True:
             try:
                 return await connection.create_process(self._as_root(argv), encoding=None)
+            except asyncio.CancelledError:
+                self._drop(name, connection)  # nobody could close the session that is being opened
+                raise
             except asyncssh.ChannelOpenError:
                 if idle := self._idle.pop(name, None):
                     idle.close()
                 if not connection.is_closed():
-                    self._crowded.add(name)
+                    self._crowded[name] = time.monotonic() + CROWDED
                 alone = alone + 1 if self._users[connection] <= 1 else 0
                 if connection.is_closed() or alone > ALONE:
                     raise

@@ -48,6 +48,8 @@ class KeptShell:
         fed = f"printf %s {shlex.quote(stdin)} | {program}" if stdin else f"({program}) </dev/null"
         # Within braces a command that arrives in part is a syntax error, and not another command.
         command = f'{{ {fed}; printf %03d{mark} "$?"; printf {mark} >&2; }}\n'
+        if "\0" in command:
+            raise ValueError("a shell would drop the NUL in this command")
         try:
             self._process.stdin.write(command.encode())
         except BrokenPipeError:

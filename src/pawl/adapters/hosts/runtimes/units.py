@@ -27,7 +27,7 @@ from pawl.model.text import line
 from pawl.model.version import reported
 from pawl.ports.hosts import Delivery, Release, StagedFile
 
-POLL_SECONDS = 0.05
+POLL_SECONDS = 0.1
 PROBE_SECONDS = 60.0
 """For a binary that is asked about flags: 0.2 s on an idle core, with its file in memory."""
 START_SECONDS = 60.0
@@ -52,7 +52,8 @@ done
 ENDS = """\
 pid=$(systemctl show -p MainPID -- "$1") turns=0
 pid=${pid#*=}
-while [ "${pid:-0}" -gt 0 ] && [ -e "/proc/$pid" ] && [ "$turns" -lt 20 ]; do
+[ "${pid:-0}" -gt 0 ] || exit 0
+while [ -e "/proc/$pid" ] && [ "$turns" -lt 20 ]; do
 	sleep 0.05
 	turns=$((turns + 1))
 done
