@@ -235,11 +235,9 @@ class Context:
             if safe:
                 self.safe_point()
             began = self.now()
-            if good or began >= min(hosts_due, deadline):
-                state = await self.look(*hosts, parts=parts)
-                hosts_due = self.now() + hosts_every
-            else:
-                state = await self.look(parts=parts)
+            whole = good > 0 or began >= min(hosts_due, deadline)
+            state = await self.look(*(hosts if whole else ()), parts=parts)
+            hosts_due = self.now() + hosts_every if whole else hosts_due
             reason = why(state)
             good = 0 if reason else good + 1
             if good >= times:
@@ -248,6 +246,6 @@ class Context:
                 raise Late(end)
             if reason:
                 self.waiting(reason)
-                if self.now() >= deadline:
+                if whole and self.now() >= deadline:
                     raise Late(f"{reason} This did not change for {seconds:.0f} s.")
             await self.sleep(every if reason else max(0.0, began + every - self.now()))

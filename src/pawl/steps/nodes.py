@@ -35,19 +35,13 @@ class LeftBehind(Exception):
         return f"node {name} stays behind, closed: {self}"
 
 
-def _registered(name: str, version: str, state: ClusterState) -> str:
+def node_at(name: str, version: str, state: ClusterState) -> str:
     node = state.node(name)
     if node is None:
         return f"node {name} is not registered yet."
     if node.kubelet != version:
         return f"node {name} reports kubelet {node.kubelet}, not {version}."
-    return ""
-
-
-def node_at(name: str, version: str, state: ClusterState) -> str:
-    node = state.node(name)
-    waits = "" if node and node.ready else f"node {name} is not Ready yet."
-    return _registered(name, version, state) or waits
+    return "" if node.ready else f"node {name} is not Ready yet."
 
 
 def kubelet_runs(name: str, version: str, state: ClusterState) -> bool | None:
@@ -215,13 +209,12 @@ async def add_node(action: AddNode, ctx: Context) -> str:
             image = Image(versions={"kubernetes": action.target}, epoch=epoch)
             await machines.add(action.machine, "worker", action.pool, image)
     await claim(ctx, action.machine)
-    wait = partial(ctx.until, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)
-    await wait(partial(_registered, action.machine, action.target))
-    await programs.from_image(ctx, action)  # while it becomes Ready
-    await wait(partial(node_at, action.machine, action.target))
+    ready = partial(node_at, action.machine, action.target)
+    await ctx.until(ready, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)
+    await programs.from_image(ctx, action)
     lacking = await daemons_ready(ctx, action.machine)
     silent = await _proxied(ctx, action.machine)
-    await wait(partial(node_at, action.machine, action.target))  # it is Ready still
+    await ctx.until(ready, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)  # and still
     if ordered is not None:
         seconds = round(ctx.now() - ordered, 2)
         ctx.evidence(JOINED, Joined(machine=action.machine, seconds=seconds))
