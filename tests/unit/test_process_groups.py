@@ -68,5 +68,10 @@ async def test_a_program_gets_its_own_signal_and_time_to_end(
     tmp_path: Path, start: Start, name: str
 ) -> None:
     script = f"trap 'sleep 0.3; touch saved; exit' {name}; echo $$ >child; sleep 600"
-    await interrupt(start, tmp_path, script, grace=30.0)
+    # A job in the background ignores SIGINT, and a shell that inherits this cannot trap it.
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        await interrupt(start, tmp_path, script, grace=30.0)
+    finally:
+        signal.signal(signal.SIGINT, before)
     assert (tmp_path / "saved").exists()
