@@ -228,7 +228,7 @@ class Context:
         `seconds`. `stop` ends the wait early with its reason (a crash loop needs no deadline).
         `safe`: the run may be stopped while this wait lasts. `parts`: all that `why` and `stop`
         look at, beside the hosts. `hosts_every`: seconds between two readings of the hosts for as
-        long as there is a reason to wait. Looks that find none begin `every` seconds apart."""
+        long as `why` gives a reason. Looks at which it answers "" begin `every` seconds apart."""
         deadline = self.now() + seconds
         good, hosts_due = 0, self.now()
         while True:

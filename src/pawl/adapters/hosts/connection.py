@@ -43,7 +43,7 @@ ALONE = 40
 """Such tries while nobody else's command is in the way: sshd counts one for a moment longer than it
 runs, so with `MaxSessions 1` it had refused every third of those that follow each other."""
 CROWDED = 60.0
-"""Seconds after a refused session in which a kept shell would take the place of the next one."""
+"""Seconds for which no shell is kept on a host after it has refused a session (MaxSessions)."""
 ODD = "\\'\n!$x"
 """What shells that are not like sh misread between quotes."""
 MOST = 256 << 20
@@ -202,7 +202,7 @@ class Connections:
             return str((connection.get_extra_info("sockname") or ("",))[0])
 
     async def ask(self, name: str, argv: Sequence[str], *, timeout: float, stdin: str = "") -> Ran:
-        """Run a command that changes nothing in the host's kept shell; otherwise as `run`.
+        """Run a read-only command in the host's kept shell; return its status and output.
 
         It may be run twice, and must leave no process behind. `sudo` does not log it. `Ran.code` is
         above 128 after a signal.
