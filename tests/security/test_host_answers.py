@@ -14,11 +14,9 @@ from support_hostile import TEXTS, soon, texts
 
 from pawl.adapters.balancer import runtime
 from pawl.adapters.hosts import Ran, inuse, reader, survey
-from pawl.adapters.hosts.connections_seen import read_connections
 from pawl.model.errors import PawlError, Unreachable
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.machines import HostConfig
-from pawl.workloads import conntrack
 
 HOST = HostConfig(name="w-1", address="198.18.0.1", roles=("worker",))
 NUMBERS = st.sampled_from(["0", "-1", "1e999", "nan", "inf", "9" * 30, "²", "0x10", "1_000", ""])
@@ -65,8 +63,6 @@ READ: dict[str, Callable[[str], object]] = {
     "in use": in_use,
     "survey": lambda out: survey.parse("w-1", out),
     "balancer": balancer,
-    "connections": lambda out: conntrack.parse(out, "w-1"),
-    "sockets": lambda out: conntrack.sockets(out, "w-1"),
 }
 
 
@@ -101,7 +97,6 @@ NONSENSE = {
     "one long word": f"flags\tkubelet\tFLAGS={'a' * 3_000_000}",
     "variables that multiply": f"file\tfragment\tkubelet\t/k.service\t{encoded(UNIT)}",
     "aliases that multiply": f"flags\tetcd\t{POD}",
-    "no address": "sockets\nsl\n0: z:z z:z 01",
 }
 
 
@@ -114,4 +109,3 @@ async def test_what_makes_no_sense_leaves_one_host_unread_at_once(out: str) -> N
             with contextlib.suppress(Unreachable):
                 await reader.HostReader(host, layout, "/none", 10.0).read(HOST)
         await inuse.UseReader(host, LayoutConfig(), 10.0).read([HOST])
-        await read_connections(host, [("w-1", "w-1")], 10.0)

@@ -31,8 +31,8 @@ COMMANDS = (
 )
 WITH_SETTINGS = (
     ("workloads",),
-    ("workloads", "--no-connections", "-o", "html"),
-    ("workloads", "--no-connections", "-o", "dot"),
+    ("workloads", "-o", "html"),
+    ("workloads", "-o", "dot"),
     ("status",),
     ("plan", "--to", "1.37.0"),
     ("changelog", "1.36", "1.37", "--source", "."),

@@ -9,8 +9,7 @@ import yaml
 from pawl.moves.tiers import components
 from pawl.workloads import graph
 from pawl.workloads.classify import Tier, class_of, tier_of
-from pawl.workloads.conntrack import parse
-from pawl.workloads.facts import Budget, Connection, Controller, Pod, Selector, Workloads
+from pawl.workloads.facts import Budget, Controller, Pod, Selector, Workloads
 from pawl.workloads.gather import PARTS, Gatherer
 from pawl.workloads.graph import Graph
 from pawl.workloads.quantity import parse as quantity
@@ -38,7 +37,7 @@ BASE = """
 """
 
 
-def facts(text: str, *connections: Connection) -> Workloads:
+def facts(text: str) -> Workloads:
     gatherer = Gatherer()
     found: dict[str, list[object]] = {k: [] for k in PARTS}
     for item in yaml.safe_load_all(BASE + text):
@@ -46,7 +45,6 @@ def facts(text: str, *connections: Connection) -> Workloads:
             found[item["kind"]].append(msgspec.convert(item, PARTS[item["kind"]]))
     for kind in PARTS:
         gatherer.add(kind, found[kind])
-    gatherer.connections("n1", connections)
     return gatherer.facts()
 
 
@@ -192,38 +190,6 @@ POLICY = """
 def test_a_policy_tells_who_reaches_whom(subject: str, rule: str, found: str | None) -> None:
     made = edges(graph.build(facts(app() + POLICY % (subject, rule))))
     assert made == ({("app", found): ("policy",)} if found else {})
-
-
-POD = """
----
-{apiVersion: v1, kind: Pod, metadata: {name: %(n)s-0, namespace: shop,
-  ownerReferences: [{kind: StatefulSet, name: %(n)s, controller: true}]},
- status: {phase: Running, podIPs: [{ip: %(ip)s}]}}
-"""
-
-
-def test_connections_seen_on_nodes() -> None:
-    lines = """
-tcp      6 431999 ESTABLISHED src=198.18.1.7 dst=198.18.9.9 sport=40000 dport=6379 \
-src=198.18.1.5 dst=198.18.1.7 sport=6379 dport=40000 [ASSURED] mark=0 use=1
-ipv4     2 tcp      6 86399 ESTABLISHED src=198.18.1.7 dst=198.18.1.5 sport=1 dport=6379 \
-src=198.18.1.5 dst=198.18.1.7 sport=6379 dport=1 [ASSURED] mark=0 zone=0 use=2
-tcp      6 100 SYN_SENT src=198.18.1.5 dst=198.18.1.7 sport=1 dport=80 [UNREPLIED] \
-src=198.18.1.7 dst=198.18.1.5 sport=80 dport=1 mark=0 use=1
-udp      17 20 src=198.18.1.7 dst=198.18.9.10 sport=5 dport=53 src=198.18.1.2 dst=198.18.1.7 \
-sport=53 dport=5 mark=0 use=1
-nonsense
-"""
-    seen = parse(lines, "n1")
-    assert seen == {
-        Connection(source="198.18.1.7", target="198.18.1.5", port=6379, node="n1"),
-        Connection(source="198.18.1.7", target="198.18.1.2", port=53, node="n1"),
-    }
-    text = POD % {"n": "redis", "ip": "198.18.1.5"} + POD % {"n": "client", "ip": "198.18.1.7"}
-    made = edges(graph.build(facts(text, *seen)))
-    assert made == {("client", "redis"): ("connection",)}
-    by_service = Connection(source="198.18.1.7", target="198.18.9.9", port=6379)
-    assert edges(graph.build(facts(text, by_service))) == made
 
 
 def test_a_store_of_the_same_application_is_a_hint_where_nothing_is_known() -> None:

@@ -55,7 +55,6 @@ if TYPE_CHECKING:
     from pawl.ports.repository import Repository
     from pawl.ports.temporary_changes import TemporaryChanges
     from pawl.ports.workloads import WorkloadReader
-    from pawl.workloads.facts import Workloads
 
 LIST_SECONDS = 30.0
 """Deadline of one request of a scan: a page of a long list takes its time on a busy API server."""
@@ -347,12 +346,6 @@ class Session:
         from pawl.adapters.kube.workloads import ApiWorkloads
 
         return ApiWorkloads(self.kube_client)
-
-    async def see_workloads(self, *, connections: bool) -> Workloads:
-        """Return all facts about workloads; with `connections`, those of the nodes over SSH too."""
-        from pawl.app.wired.sources import workloads
-
-        return await workloads(self, connections=connections)
 
     async def api_facts(self) -> ApiFacts:
         """Return the facts of the API that some release notes depend on."""

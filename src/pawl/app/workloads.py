@@ -26,12 +26,12 @@ class Seen:
     policy: PolicyConfig | None = None
 
 
-async def live(config: Path | None, *, connections: bool) -> Seen:
-    """Read the workloads of a cluster; with `connections`, who talks to whom on the nodes too."""
+async def live(config: Path | None) -> Seen:
+    """Read the workloads of a cluster from the same source that plans and runs use."""
     from pawl.app.wiring import open_session
 
     async with open_session(config) as session:
-        facts = await session.see_workloads(connections=connections)
+        facts = await session.workloads.read()
         return Seen(facts, session.config.cluster, session.config.policy)
 
 

@@ -39,11 +39,6 @@ def show(facts: Workloads, made: MovePlan) -> None:
         _section(console, "What else to know", rest)
     if made.graph.edges:
         _section(console, "Who depends on whom (strength, evidence)", list(views.edges(made)))
-    looked = len(facts.connections_seen)
-    if facts.nodes and not looked:
-        print("\nConnections on the nodes were not looked at.")
-    elif looked:
-        print(f"\nConnections were looked at on {looked} of {len(facts.nodes)} nodes.")
 
 
 def _section(console: Console, title: str, said: list[str]) -> None:

@@ -198,7 +198,6 @@ class Pod(Named, frozen=True, kw_only=True):
 
     uid: str = ""
     node: str = ""
-    ips: tuple[str, ...] = ()
     labels: dict[str, str] = {}
     owner: str = ""
     shape: Shape = Shape()
@@ -390,15 +389,6 @@ class Quota(Named, frozen=True, kw_only=True):
     memory: int | None = None
 
 
-class Connection(Part, frozen=True, kw_only=True):
-    """A connection seen on a node: who opened it, and whom it reached, by address."""
-
-    source: str
-    target: str
-    port: int
-    node: str = ""
-
-
 class Node(Part, frozen=True, kw_only=True):
     """A node as the scheduler sees it. `attachable` is the limit of volumes by CSI driver."""
 
@@ -437,9 +427,6 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     quotas: tuple[Quota, ...] = ()
     unattached: tuple[str, ...] = ()
     """CSI drivers that attach nothing (`attachRequired: false`)."""
-    connections: tuple[Connection, ...] = ()
-    connections_seen: tuple[str, ...] = ()
-    """Nodes whose connections were looked at."""
     unread: tuple[Unread, ...] = ()
     unread_in: dict[str, str] = {}
     """Source that was not read -> its namespace, where it is one object of a namespace."""

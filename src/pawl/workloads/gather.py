@@ -23,7 +23,6 @@ from pawl.workloads.facts import (
     Budget,
     Claim,
     ConfigText,
-    Connection,
     Controller,
     FluxUnit,
     Hook,
@@ -115,8 +114,6 @@ class Gatherer:
         self._flux: list[FluxUnit] = []
         self._configs: list[ConfigText] = []
         self._read: set[str] = set()
-        self._connections: set[Connection] = set()
-        self._seen: set[str] = set()
         self._unread: list[Unread] = []
         self._unread_in: dict[str, str] = {}
         self._shapes: dict[Shape, Shape] = {}
@@ -190,11 +187,6 @@ class Gatherer:
         if namespace:
             self._unread_in[source] = namespace
 
-    def connections(self, node: str, found: Iterable[Connection]) -> None:
-        """Those seen on a node, which from now on counts as looked at."""
-        self._seen.add(node)
-        self._connections.update(found)
-
     def facts(self) -> Workloads:
         return Workloads(
             nodes=tuple(
@@ -218,10 +210,6 @@ class Gatherer:
             hooks=tuple(self._hooks),
             quotas=tuple(self._quotas),
             unattached=tuple(self._unattached),
-            connections=tuple(
-                sorted(self._connections, key=lambda c: (c.source, c.target, c.port, c.node))
-            ),
-            connections_seen=tuple(sorted(self._seen)),
             unread=tuple(self._unread),
             unread_in=self._unread_in,
         )
@@ -230,10 +218,6 @@ class Gatherer:
         """Workloads that are known by their pods alone have as many replicas as pods."""
         count = self._counted.get(controller.key)
         return controller if count is None else msgspec.structs.replace(controller, replicas=count)
-
-    @property
-    def node_names(self) -> tuple[str, ...]:
-        return tuple(self._nodes)
 
     @property
     def services(self) -> Services:
@@ -324,7 +308,6 @@ class Gatherer:
                 name=meta.name,
                 uid=meta.uid,
                 node=sys.intern(spec.node_name),
-                ips=tuple(i.ip for i in status.pod_ips or ()),
                 labels=self._shared(meta.labels),
                 owner=owner,
                 shape=self._shape(spec, meta.namespace),

@@ -9,19 +9,15 @@ Each edge carries every piece of evidence with its strength, 1 to 100. The order
     config        65  so does a ConfigMap that the template reads
     host          60  the bare name of a Service under a key that speaks of an address
     policy        50  a NetworkPolicy lets the one reach the other
-    connection    45  a connection was seen on a node
     word          20  the bare name of a Service under any other key
     label         10  `app.kubernetes.io/part-of` and a component that is a store
-
-A connection is a fact, but of one moment, and monitoring connects to everything: hence below what
-somebody wrote down on purpose.
 """
 
 from __future__ import annotations
 
 import itertools
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
@@ -38,7 +34,6 @@ STRENGTH = {
     "config": 65,
     "host": 60,
     "policy": 50,
-    "connection": 45,
     "word": 20,
     "label": 10,
 }
@@ -151,7 +146,6 @@ class _Builder:
         self.waves()
         self.flux()
         self.policies()
-        self.connections()
         self.labels()
         edges = tuple(
             Edge(
@@ -275,25 +269,6 @@ class _Builder:
             for c in self.in_namespace.get(n, ())
             if peer.pods.matches(c.pod_labels)
         ]
-
-    def connections(self) -> None:
-        owners: Mapping[str, str] = {
-            ip: pod.owner for pod in self.facts.pods if not pod.finished for ip in pod.ips
-        }
-        counted: dict[tuple[str, str, int], int] = defaultdict(int)
-        for seen in self.facts.connections:
-            consumer = owners.get(seen.source)
-            if consumer is None:
-                continue
-            provider = owners.get(seen.target)
-            if provider is not None:
-                counted[consumer, provider, seen.port] += 1
-            elif service := self.services.at(seen.target):
-                for behind in self._through(service.key):
-                    counted[consumer, behind, seen.port] += 1
-        for (consumer, provider, port), times in counted.items():
-            text = f"seen on its nodes: {times} to port {port}"
-            self.edge(consumer, provider, "connection", text)
 
     def labels(self) -> None:
         """Only where nothing better is known of the two, in either direction."""

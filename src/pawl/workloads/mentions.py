@@ -46,9 +46,6 @@ class Services:
     def get(self, namespace: str, name: str) -> Service | None:
         return self._named.get((namespace, name))
 
-    def at(self, address: str) -> Service | None:
-        return self._address.get(address)
-
     def named(
         self, text: str, namespace: str, key: str = "", *, loose: bool = False
     ) -> Iterator[Mention]:

@@ -231,10 +231,6 @@ class ContainerStatusPart(Api, frozen=True, kw_only=True):
     state: StatePart | None = None
 
 
-class IpPart(Api, frozen=True, kw_only=True):
-    ip: str = ""
-
-
 class PhasePart(Api, frozen=True, kw_only=True):
     phase: str = ""
 
@@ -254,7 +250,6 @@ class ReadyPart(PhasePart, frozen=True, kw_only=True):
 class PodStatusPart(ReadyPart, frozen=True, kw_only=True):
     conditions: tuple[ConditionPart, ...] | None = None
     start_time: str | None = None
-    pod_ips: tuple[IpPart, ...] | None = field(name="podIPs", default=None)
     containers: tuple[ContainerStatusPart, ...] | None = field(
         name="containerStatuses", default=None
     )

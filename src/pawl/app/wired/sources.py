@@ -6,9 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from pawl.adapters.etcd.members import client_url
-from pawl.adapters.hosts.connections_seen import read_connections
 from pawl.adapters.kube.apiserver import own_url
-from pawl.adapters.kube.workloads import gather_workloads
 from pawl.compat.adapters.inventory import LiveInventory, processes
 from pawl.compat.adapters.scan import LiveScan, Logs, Server, stored
 from pawl.compat.adapters.scan.audit import of_flags
@@ -18,9 +16,7 @@ from pawl.compat.ports.scan import AuditLogs, ScanSource
 from pawl.compat.scan.api_verdicts import ApiVerdicts
 from pawl.compat.scan.encoded import Suspect
 from pawl.compat.scan.facts import ScanFact
-from pawl.model.errors import PawlError
 from pawl.model.facts.cluster import ClusterState
-from pawl.workloads.facts import Workloads
 
 if TYPE_CHECKING:
     from pawl.app.wiring import Session
@@ -70,22 +66,6 @@ def inventory_source(
         binaries=programs if nodes else None,
         counting=servers if clients else (),
     )
-
-
-async def workloads(session: Session, *, connections: bool) -> Workloads:
-    """Return all facts about workloads; with `connections`, those of the nodes over SSH too."""
-    gatherer = await gather_workloads(session.kube_client)
-    if connections:
-        known = set(gatherer.node_names)
-        await session.inventory.refresh()
-        hosts = [(h.name, h.node_name) for h in session.inventory.all() if h.node_name in known]
-        seconds = 4 * session.config.policy.timeouts.read
-        for node, seen in await read_connections(session.connections, hosts, seconds):
-            if isinstance(seen, PawlError):
-                gatherer.unread(f"connections on {node}", str(seen))
-            else:
-                gatherer.connections(node, seen)
-    return gatherer.facts()
 
 
 def _servers(session: Session) -> list[tuple[str, str]]:

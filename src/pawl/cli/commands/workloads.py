@@ -22,7 +22,6 @@ def workloads(
     to: str = "",
     node: Annotated[tuple[str, ...], Parameter(negative=())] = (),
     surge: str = "",
-    connections: bool = True,
     output: Annotated[Output, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
@@ -54,8 +53,6 @@ def workloads(
         Replace only this node; repeatable. Default: every worker.
     surge
         New nodes at a time, or `all`. Default: policy.limits.max_surge; `all` for manifests.
-    connections
-        Look at the nodes' connections over SSH for evidence of dependencies.
     """
     from pawl.app.workloads import live, of_manifests, plan_moves
     from pawl.model.errors import ConfigError
@@ -63,10 +60,7 @@ def workloads(
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
         raise ConfigError("--surge", [f"{surge} is neither a number of nodes nor `all`"])
     to = _release(to)
-    if from_:
-        seen = of_manifests(from_, to)
-    else:
-        seen = anyio.run(lambda: live(config, connections=connections))
+    seen = of_manifests(from_, to) if from_ else anyio.run(live, config)
     at_once = (0 if surge == "all" else int(surge)) if surge else None
     facts, made = seen.facts, plan_moves(seen, to, nodes=node, surge=at_once)
     match output:

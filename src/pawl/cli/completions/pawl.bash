@@ -1271,7 +1271,7 @@ _pawl() {
           ;;
         "workloads")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--from" "--to" "--node" "--surge" "--connections" "--no-connections" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--from" "--to" "--node" "--surge" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do

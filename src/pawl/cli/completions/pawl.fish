@@ -908,8 +908,6 @@ complete -c pawl -n '__fish_pawl_using_command workloads' -l from -r -d 'Manifes
 complete -c pawl -n '__fish_pawl_using_command workloads' -l to -r -d 'The Kubernetes version that new nodes run, a minor or a release; nodes that run…'
 complete -c pawl -n '__fish_pawl_using_command workloads' -l node -r -d 'Replace only this node; repeatable. Default: every worker.'
 complete -c pawl -n '__fish_pawl_using_command workloads' -l surge -r -d 'New nodes at a time, or all. Default: policy.limits.max_surge; all for manifest…'
-complete -c pawl -n '__fish_pawl_using_command workloads' -l connections -d 'Look at the nodes'\'' connections over SSH for evidence of dependencies.'
-complete -c pawl -n '__fish_pawl_using_command workloads' -l no-connections -d 'Look at the nodes'\'' connections over SSH for evidence of dependencies.'
 complete -c pawl -n '__fish_pawl_using_command workloads' -l output -x -a 'table json yaml dot html' -d 'How to print it.'
 complete -c pawl -n '__fish_pawl_using_command workloads' -s o -x -a 'table json yaml dot html' -d 'How to print it.'
 complete -c pawl -n '__fish_pawl_using_command workloads' -l config -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'

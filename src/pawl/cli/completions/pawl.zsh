@@ -1261,8 +1261,6 @@ _cyclopts_pawl() {
             '*--to[The Kubernetes version that new nodes run, a minor or a release; nodes that run…]:to' \
             '*--node[Replace only this node; repeatable. Default\: every worker.]:node' \
             '*--surge[New nodes at a time, or all. Default\: policy.limits.max_surge; all for manifest…]:surge' \
-            '--connections[Look at the nodes'\'' connections over SSH for evidence of dependencies.]' \
-            '--no-connections[Look at the nodes'\'' connections over SSH for evidence of dependencies.]' \
             "*--output[How to print it.]:output:(table json yaml dot html)" \
             "*-o[How to print it.]:o:(table json yaml dot html)" \
             '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
