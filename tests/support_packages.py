@@ -11,9 +11,18 @@ import tarfile
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
+from pawl.compat.knowledge.checksums import Sums
 from support_releases import program
 
 NAMES = ("kubelet", "kubeadm", "kubectl")
+
+
+def stand_in_checksums(project: str, version: str, platform: str) -> Sums:
+    """Return the checksums that upstream would publish if it released the stand-in binaries."""
+    binaries = {name: hashlib.sha256(program(name, version)).hexdigest() for name in NAMES}
+    return Sums(
+        project=project, version=version, platform=platform, binaries=binaries, source="test"
+    )
 
 
 def ar(members: Iterable[tuple[str, bytes]]) -> bytes:

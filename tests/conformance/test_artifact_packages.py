@@ -6,18 +6,22 @@ import hashlib
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
+from typing import Any
 
 import anyio
 import pytest
 
 from pawl.adapters.artifacts.catalog import Platform
 from pawl.adapters.artifacts.factory import artifact_store
+from pawl.adapters.artifacts.local import Known
+from pawl.adapters.artifacts.packages import openpgp, rpmindex
+from pawl.compat.knowledge.checksums import published
 from pawl.model.errors import ArtifactError
-from pawl.model.settings.artifacts import ArtifactsConfig
+from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
 from pawl.ports.artifacts import Artifact
-from support_packages import NAMES, index, publish_packages
+from support_packages import NAMES, index, publish_packages, stand_in_checksums
 from support_releases import Quiet, closed_port, program, release_place, serving
 
 V = "1.37.0"
@@ -37,11 +41,17 @@ def place(tmp_path: Path) -> Path:
     return place
 
 
-def fetch(tmp_path: Path, component: str = "kubelet", version: str = V, **given: str) -> Artifact:
+def fetch(
+    tmp_path: Path,
+    component: str = "kubelet",
+    version: str = V,
+    known: Known = stand_in_checksums,
+    **given: str,
+) -> Artifact:
     """What a cluster made by kubeadm gets with these settings of `artifacts`."""
     settings = ArtifactsConfig(**given)  # type: ignore[arg-type]
     environment = {"PAWL_CACHE": str(tmp_path / "cache")}
-    store = artifact_store(settings, kubelet="packages", environment=environment)
+    store = artifact_store(settings, kubelet="packages", environment=environment, checksums=known)
     return anyio.run(store.artifacts.fetch, component, version)
 
 
@@ -50,8 +60,8 @@ def right(artifact: Artifact, place: Path, revision: str = "1.10") -> None:
     for name in ("kubelet", "kubeadm"):
         assert artifact.file(name).path.read_bytes() == program(name, V)
     for name in NAMES:
-        published = next(place.rglob(f"{name}_{V}-{revision}_{ARCH}.deb")).read_bytes()
-        assert artifact.file(f"{name}.deb").sha256 == hashlib.sha256(published).hexdigest()
+        package = next(place.rglob(f"{name}_{V}-{revision}_{ARCH}.deb")).read_bytes()
+        assert artifact.file(f"{name}.deb").sha256 == hashlib.sha256(package).hexdigest()
 
 
 def test_a_repository_gives_programs_and_packages_of_the_newest_revision(
@@ -159,6 +169,12 @@ def test_a_redirect_does_not_leave_tls(tmp_path: Path) -> None:
         fetch(tmp_path, packages=address)
 
 
+def test_signing_key_does_not_allow_a_redirect_to_public_http(tmp_path: Path) -> None:
+    why = r"mirror\.example would be asked without TLS"
+    with elsewhere("http://mirror.example/") as address, pytest.raises(ArtifactError, match=why):
+        fetch(tmp_path, packages=address, packages_key=str(tmp_path / "key"))
+
+
 class Signer:
     """Somebody with a key of their own, as gpg keeps it."""
 
@@ -175,11 +191,12 @@ class Signer:
         order += ["--pinentry-mode", "loopback", *arguments]
         subprocess.run(order, check=True, capture_output=True, timeout=60)
 
-    def signs(self, place: Path, *, beside: bool = False) -> None:
+    def signs(self, place: Path, *, beside: bool = False, text_mode: bool = False) -> None:
         """Makes `InRelease`, or `Release.gpg` with the signature alone."""
         release = str(place / "Release")
         if beside:
-            self._gpg("--armor", "--output", f"{release}.gpg", "--detach-sign", release)
+            mode = "--textmode" if text_mode else "--no-textmode"
+            self._gpg(mode, "--armor", "--output", f"{release}.gpg", "--detach-sign", release)
         else:
             self._gpg("--output", str(place / "InRelease"), "--clearsign", release)
 
@@ -247,6 +264,78 @@ def test_a_release_file_that_only_holds_a_signed_one(
         (place / "Release").write_text(text)
         with pytest.raises(ArtifactError, match="gpgv says"):
             fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
+
+
+@pytest.mark.parametrize("detached", [False, True])
+@pytest.mark.parametrize(
+    "padding",
+    [b" " * 30_000 + b"\r", b"\r" * 30_000, b" " * 30_000, b"\0", b"\x0b", b"\r"],
+    ids=["blanks-cr", "many-cr", "blanks", "nul", "vertical-tab", "cr"],
+)
+def test_text_that_a_signature_may_not_cover_is_rejected(
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer], detached: bool, padding: bytes
+) -> None:
+    signers[0].signs(place, beside=detached, text_mode=True)
+    file = place / ("Release" if detached else "InRelease")
+    forged = b"\nSHA256:" + padding + b" " + b"0" * 64 + b" 1 Packages.gz\n"
+    file.write_bytes(file.read_bytes().replace(b"\nSHA256:\n", forged))
+    with pytest.raises(ArtifactError, match="control characters or a line longer"):
+        fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
+
+
+def test_verification_returns_only_the_signed_bytes(
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
+) -> None:
+    signers[0].signs(place)
+    padded = (place / "InRelease").read_bytes().replace(b"SHA256:\n", b"SHA256: \t \n")
+    verified = openpgp.verify(signers[0].text, padded, None, tmp_path)
+    assert verified == (place / "Release").read_bytes()
+
+
+@pytest.mark.parametrize("detached", [False, True])
+@pytest.mark.parametrize(
+    ("date", "error"),
+    [
+        ("Sat, 01 Jan 2000 00:00:00 UTC", "expired on 2000-01-01"),
+        ("soon", "invalid Valid-Until"),
+        ("Fri, 01 Jan 2100 00:00:00 UTC", None),
+    ],
+)
+def test_valid_until_is_honored(
+    place: Path,
+    tmp_path: Path,
+    signers: tuple[Signer, Signer],
+    detached: bool,
+    date: str,
+    error: str | None,
+) -> None:
+    release = place / "Release"
+    release.write_text(f"Valid-Until: {date}\n{release.read_text()}")
+    signers[0].signs(place, beside=detached)
+    with pytest.raises(ArtifactError, match=error) if error else nullcontext():
+        fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
+
+
+def test_binary_that_differs_from_upstream_needs_explicit_trust(
+    place: Path, tmp_path: Path, signers: tuple[Signer, Signer]
+) -> None:
+    signers[0].signs(place)
+    with release_place(place) as address:
+        with pytest.raises(ArtifactError, match=r"not the upstream binary.*packages_key"):
+            fetch(tmp_path, known=published, packages=address)
+        trusted: list[dict[str, Any]] = [
+            {"packages": address, "packages_key": str(signers[0].text)},
+            {"packages": address, "sources": LAB_ARTIFACTS.sources},
+            {"packages": str(place)},
+        ]
+        for settings in trusted:
+            shutil.rmtree(tmp_path / "cache")
+            right(fetch(tmp_path, known=published, **settings), place)
+
+
+@pytest.mark.parametrize("encoding", ["x9", "big5"])
+def test_rpm_index_in_an_unsupported_encoding_lists_nothing(encoding: str) -> None:
+    assert rpmindex.primary(f'<?xml version="1.0" encoding="{encoding}"?><a/>'.encode()) is None
 
 
 def test_a_key_asks_for_a_signature(

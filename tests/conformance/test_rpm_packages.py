@@ -20,7 +20,7 @@ from pawl.adapters.hosts.runtimes import installable
 from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import ArtifactsConfig
 from pawl.ports.artifacts import Artifact
-from support_packages import NAMES
+from support_packages import NAMES, stand_in_checksums
 from support_releases import program, release_place
 
 OLD, NEW = "1.36.0", "1.37.0"
@@ -78,7 +78,9 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def fetch(cache: Path, version: str, packages: str) -> Artifact:
     settings = ArtifactsConfig(packages=packages, package_format="rpm")
     environment = {"PAWL_CACHE": str(cache)}
-    store = artifact_store(settings, kubelet="packages", environment=environment)
+    store = artifact_store(
+        settings, kubelet="packages", environment=environment, checksums=stand_in_checksums
+    )
     return anyio.run(store.artifacts.fetch, "kubelet", version)
 
 

@@ -99,10 +99,15 @@ def test_a_place_of_packages_that_is_refused(
     assert why in problem
 
 
-def test_packages_over_http_with_the_key_of_who_signs_them(
-    good: dict[str, Any], tmp_path: Path
-) -> None:
+def test_signing_key_does_not_allow_public_http(good: dict[str, Any], tmp_path: Path) -> None:
+    (tmp_path / "Release.key").touch()
     good["artifacts"] = {"packages": "http://mirror.example/deb", "packages_key": "Release.key"}
+    (problem,) = problems(good, tmp_path)
+    assert "is not https" in problem
+
+
+def test_signing_key_must_exist(good: dict[str, Any], tmp_path: Path) -> None:
+    good["artifacts"] = {"packages": "https://mirror.example/deb", "packages_key": "Release.key"}
     (problem,) = problems(good, tmp_path)
     assert "no file at" in problem
     (tmp_path / "Release.key").touch()

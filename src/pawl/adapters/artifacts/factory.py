@@ -16,13 +16,14 @@ from pawl.adapters.artifacts.cache import Cache
 from pawl.adapters.artifacts.catalog import Platform
 from pawl.adapters.artifacts.download import ETCD_RELEASES, KUBERNETES_RELEASES, OfficialRelease
 from pawl.adapters.artifacts.gobuild import GoModules
-from pawl.adapters.artifacts.local import LocalDirectory
+from pawl.adapters.artifacts.local import Known, LocalDirectory
 from pawl.adapters.artifacts.packages.packaged import Packaged, WithKubeadm
 from pawl.adapters.artifacts.packages.repository import KubeletPackages
 from pawl.adapters.artifacts.resolver import CACHE, Resolver
 from pawl.adapters.artifacts.source import Source
 from pawl.adapters.artifacts.unreachable import Reach
 from pawl.adapters.files import cache_home
+from pawl.compat.knowledge.checksums import published
 from pawl.model.errors import ConfigError
 from pawl.model.settings.artifacts import ArtifactsConfig
 from pawl.model.settings.layout import KubeletAs
@@ -49,10 +50,12 @@ def artifact_store(
     kubelet: KubeletAs = "program",
     environment: Mapping[str, str] = os.environ,
     keep_go_cache: bool = False,
+    checksums: Known = published,
 ) -> ArtifactStore:
     """Return the store that `config` describes; may raise ConfigError.
 
-    `kubelet`: as `LayoutConfig.kubelet` says.
+    `kubelet`: as `LayoutConfig.kubelet` says. `checksums`: the upstream checksums that binaries in
+    packages are compared with.
     """
     config = config or ArtifactsConfig()
     root = cache_home(environment) / "artifacts"
@@ -83,7 +86,14 @@ def artifact_store(
     if kubelet == "packages":
         online = "download" in config.sources
         where = config.packages.replace("{format}", config.package_format)
-        source = KubeletPackages(where, reach, key=config.packages_key, online=online)
+        source = KubeletPackages(
+            where,
+            reach,
+            key=config.packages_key,
+            online=online,
+            builds="build" in config.sources,
+            known=checksums,
+        )
         packages = Resolver(
             cache,
             (CACHE, source) if CACHE in config.sources else (source,),

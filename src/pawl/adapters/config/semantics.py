@@ -232,10 +232,10 @@ def _packages(artifacts: Mapping[str, Any]) -> Iterator[str]:
         yield f"artifacts.packages: `{place}` is not a URL; write https://HOST/PATH"
     elif url.username or url.password:
         yield "artifacts.packages: holds a password; name a place that asks for none"
-    elif url.scheme == "http" and not artifacts.get("packages_key") and not is_private(host):
+    elif url.scheme == "http" and not is_private(host):
         yield (
-            f"artifacts.packages: `{place}` is not https, so anybody on the way could change the "
-            "packages; use https, or name who signs them in `packages_key`"
+            f"artifacts.packages: `{place}` is not https, and plain HTTP is allowed only for "
+            "loopback and private IP addresses; use https or a local directory"
         )
 
 

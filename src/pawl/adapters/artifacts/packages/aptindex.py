@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
+from email.utils import parsedate_to_datetime
 
 from pawl.model.version import Version
 
@@ -34,11 +36,23 @@ def sums_of(release: str) -> dict[str, str]:
     """File name → SHA-256 from the text of a `Release` file."""
     _, _, rest = f"\n{release}".partition("\nSHA256:")
     found: dict[str, str] = {}
-    for line in rest.splitlines()[1:]:
+    for line in rest.split("\n")[1:]:
         if not (match := _SUM.match(line)):
             break
         found[match[2].removeprefix("./")] = match[1].lower()
     return found
+
+
+def valid_until(release: str) -> datetime | None:
+    """Return the expiry time of a `Release` file, or None if it has none.
+
+    Raises ValueError if the date is invalid.
+    """
+    found = re.search(r"^Valid-Until:(.*)$", release, re.MULTILINE | re.IGNORECASE)
+    if found is None:
+        return None
+    expiry = parsedate_to_datetime(found[1].strip())
+    return expiry if expiry.tzinfo else expiry.replace(tzinfo=UTC)
 
 
 def packages_of(index: str) -> Iterator[Package]:

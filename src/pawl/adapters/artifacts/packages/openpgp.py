@@ -1,4 +1,4 @@
-"""Whether the owner of a keyring signed a file. `gpgv` answers it, which apt uses too."""
+"""Verify OpenPGP signatures with `gpgv`, as apt does."""
 
 from __future__ import annotations
 
@@ -19,6 +19,11 @@ _ARMOUR = re.compile(
     rb"-----BEGIN PGP PUBLIC KEY BLOCK-----\r?\n(?:[^\r\n]+\r?\n)*\r?\n(.*?)\r?\n(?:=|-----END)",
     re.DOTALL,
 )
+_CONTROL_CHARACTER = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\r(?!\n)")
+_DOCUMENT_SIGNATURE = re.compile(r"^\[GNUPG:\] VALIDSIG (?:\S+ ){8}0[01]\b", re.MULTILINE)
+"""Signature classes 0x00 and 0x01 are the only ones that cover a document (RFC 4880, 5.2.1)."""
+MAX_LINE = 16_000
+"""Bytes per line. GnuPG does not hash the part of a text line after about 20,000 bytes."""
 SECONDS = 30.0
 """How long gpgv may take; it takes milliseconds."""
 
@@ -28,9 +33,9 @@ class NotSigned(Exception):
 
 
 def text_of(message: bytes) -> str:
-    """Return the text of a clear-signed message (`InRelease`), its signature not yet checked.
+    """Return the unverified text of a clear-signed message, for repositories without a key.
 
-    Raises NotSigned if it is no such message.
+    Raises NotSigned if the input is not exactly one such message.
     """
     found = _MESSAGE.fullmatch(message.decode(errors="replace").replace("\r\n", "\n"))
     if found is None:
@@ -38,11 +43,27 @@ def text_of(message: bytes) -> str:
     return re.sub(r"^- ", "", found[1], flags=re.MULTILINE)
 
 
-def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path) -> None:
-    """Raise NotSigned unless somebody in `keyring` signed it. `signature` is a file of its own
-    (`Release.gpg`), or None where `signed` holds it (`InRelease`).
+def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path) -> bytes:
+    """Verify a signed text file and return the bytes that the signature covers.
 
-    `scratch` is a private directory; its files of these names are replaced."""
+    Callers must parse the returned bytes, never `signed`.
+
+    Args:
+        keyring: The public keys to trust, armored or binary.
+        signed: The file content.
+        signature: A detached signature (`Release.gpg`), or None if `signed` is clear-signed.
+        scratch: A private directory for temporary files.
+
+    Raises:
+        NotSigned: No key in the keyring signed the whole content.
+    """
+    if _CONTROL_CHARACTER.search(signed) or max(map(len, signed.split(b"\n"))) > MAX_LINE:
+        raise NotSigned(
+            f"its index contains control characters or a line longer than {MAX_LINE} bytes, "
+            "which a signature may not cover"
+        )
+    if signature is None:
+        text_of(signed)
     program = shutil.which("gpgv")
     if program is None:
         raise NotSigned(
@@ -56,27 +77,38 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
     files = {"keyring": keys, "signed": signed, "signature": signature or b""}
     for name, data in files.items():
         (scratch / name).write_bytes(data)
-    order = [program, "--homedir", str(scratch), "--keyring", str(scratch / "keyring")]
-    order += [
-        "--weak-digest",
-        "SHA1",
-        "--status-fd",
-        "1",
-        *([] if signature is None else [str(scratch / "signature")]),
-    ]
-    order += [str(scratch / "signed")]
+    output = scratch / "verified"
+    output.unlink(missing_ok=True)
+    command = [program, "--homedir", str(scratch), "--keyring", str(scratch / "keyring")]
+    command += ["--weak-digest", "SHA1", "--status-fd", "1"]
+    command += ["--output", str(output)] if signature is None else [str(scratch / "signature")]
+    command += [str(scratch / "signed")]
     try:
-        done = subprocess.run(order, capture_output=True, check=False, timeout=SECONDS)
+        done = subprocess.run(command, capture_output=True, check=False, timeout=SECONDS)
     except subprocess.TimeoutExpired as error:
         raise NotSigned(f"gpgv gave no answer within {SECONDS:g} s") from error
-    # One line for each signature: GOODSIG, or EXPKEYSIG, REVKEYSIG, BADSIG, ERRSIG …
-    told = done.stdout.decode(errors="replace")
-    if not re.search(r"^\[GNUPG:\] GOODSIG ", told, re.MULTILINE) or "] BADSIG " in told:
+    if not _is_valid(done.stdout.decode(errors="replace")) or not (signature or output.exists()):
         why = "; ".join(done.stderr.decode(errors="replace").splitlines())
         raise NotSigned(
             f"gpgv says: {why or f'exit code {done.returncode}'}; compare the keys in {keyring} "
             "with those that its owner publishes"
         )
+    return output.read_bytes() if signature is None else signed
+
+
+def _is_valid(status: str) -> bool:
+    """Return whether gpgv's status output reports a good signature of exactly one document.
+
+    The exit code is not used: gpgv also fails when a second signature has an unknown key, which
+    is normal during a key rotation.
+    """
+    keywords = re.findall(r"^\[GNUPG:\] (\S+)", status, re.MULTILINE)
+    return (
+        "GOODSIG" in keywords
+        and _DOCUMENT_SIGNATURE.search(status) is not None
+        and not {"BADSIG", "ERROR", "NODATA", "UNEXPECTED"} & set(keywords)
+        and keywords.count("PLAINTEXT") <= 1
+    )
 
 
 def _binary(keys: bytes) -> bytes:

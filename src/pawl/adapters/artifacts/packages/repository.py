@@ -4,6 +4,8 @@ Trust goes from the repository's index (`InRelease`, else `Release`; of RPM `rep
 list of packages and on to each package, by SHA-256. Who vouches for the index is the owner of
 `artifacts.packages_key`; without that key, the place's TLS certificate, or the private network it
 lies in. A directory is the word of who named it.
+
+Binaries in the packages are also compared with the upstream checksums that ship with pawl.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ import hashlib
 import io
 import zlib
 from collections.abc import Iterable
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from typing import Protocol
@@ -21,7 +24,7 @@ import anyio
 import httpx2
 
 from pawl.adapters.artifacts.identity import check_identity
-from pawl.adapters.artifacts.local import parse_sums
+from pawl.adapters.artifacts.local import Known, parse_sums
 from pawl.adapters.artifacts.packages import aptindex, deb, openpgp, rpm, rpmindex
 from pawl.adapters.artifacts.packages.aptindex import Package
 from pawl.adapters.artifacts.packages.packed import BadPackage
@@ -30,8 +33,9 @@ from pawl.adapters.artifacts.transfer import Absent, Transfer, changed, connecte
 from pawl.adapters.artifacts.unreachable import Reach
 from pawl.adapters.config.semantics import is_address, is_private
 from pawl.adapters.files import copy_hashed
+from pawl.compat.knowledge.checksums import published
 from pawl.model.errors import ArtifactError
-from pawl.ports.artifacts import Report
+from pawl.ports.artifacts import ArtifactProgress, Report
 
 KUBELET = "kubelet"
 """The component that packages serve."""
@@ -59,11 +63,22 @@ class _Place(Protocol):
 
 class KubeletPackages:
     """`where` is an address or a directory, in which `{minor}` stands for "1.37"; `key` names a
-    file with public keys. `online` is whether an address may be asked."""
+    file with public keys. `online` is whether an address may be asked. `builds` is whether the
+    configuration allows binaries that upstream did not build; `known` returns its checksums."""
 
     name = "packages"
 
-    def __init__(self, where: str, reach: Reach, *, key: str = "", online: bool = True) -> None:
+    def __init__(
+        self,
+        where: str,
+        reach: Reach,
+        *,
+        key: str = "",
+        online: bool = True,
+        builds: bool = False,
+        known: Known = published,
+    ) -> None:
+        self._builds, self._known = builds, known
         self._where, self._reach, self._online = where, reach, online
         self._key = Path(key).expanduser() if key else None
 
@@ -74,7 +89,7 @@ class KubeletPackages:
     async def provide(self, request: Request, into: Path, report: Report) -> Provided:
         where = self._where.replace("{minor}", str(request.version.minor_line)).rstrip("/")
         if not is_address(where):
-            return await self._from(_Folder(where, into), request, into)
+            return await self._from(_Folder(where, into), request, into, report)
         if not self._online:
             raise GivesWay(
                 f"{where} is not asked, for `download` is not among the sources "
@@ -82,14 +97,11 @@ class KubeletPackages:
             )
         if self._reach.down_since(where) is not None:
             raise GivesWay(f"{where} could not be reached a moment ago")
-        async with connected(self._trusts) as client:
+        async with connected(_is_protected) as client:
             place = Transfer(client, self._reach, where, into, report)
-            return await self._from(place, request, into)
+            return await self._from(place, request, into, report)
 
-    def _trusts(self, url: httpx2.URL) -> bool:
-        return url.scheme == "https" or self._key is not None or is_private(url.host)
-
-    async def _from(self, place: _Place, request: Request, into: Path) -> Provided:
+    async def _from(self, place: _Place, request: Request, into: Path, report: Report) -> Provided:
         kind = request.platform.packages
         by_rpm = kind == "rpm"
         listed = await (self._rpm_index if by_rpm else self._index)(place, into)
@@ -109,10 +121,38 @@ class KubeletPackages:
                     "find out who made it, or name another place in artifacts.packages."
                 ) from error
             check_identity(name, program, request.version)
+            await self._compare_with_upstream(place, program, request, report)
             files[path.name] = path
             if name in PROGRAMS:
                 files[name] = program
         return {KUBELET: files}
+
+    async def _compare_with_upstream(
+        self, place: _Place, binary: Path, request: Request, report: Report
+    ) -> None:
+        """Reject a binary that differs from the upstream release, unless the operator trusts it.
+
+        Vendors package their own builds. A signing key, a local directory or the `build` source
+        shows that the operator chose such a build; a TLS certificate alone does not.
+        """
+        platform = f"{request.platform.os}-{request.platform.arch}"
+        release = self._known(request.project, str(request.version), platform)
+        if release is None or binary.name not in release.binaries:
+            return
+        with binary.open("rb") as file:
+            digest = await anyio.to_thread.run_sync(hashlib.file_digest, file, "sha256")
+        if digest.hexdigest() == release.binaries[binary.name]:
+            return
+        mismatch = (
+            f"{binary.name} {request.version} from {place.base} is not the upstream binary "
+            f"(SHA-256 {digest.hexdigest()}, upstream {release.binaries[binary.name]})"
+        )
+        if not (self._key or self._builds or isinstance(place, _Folder)):
+            raise ArtifactError(
+                f"{mismatch}. If this repository provides its own builds, set "
+                "artifacts.packages_key to its signing key. Otherwise, use another repository."
+            )
+        report(ArtifactProgress(text=f"warning: {mismatch}"))
 
     @staticmethod
     def _chosen(name: str, known: Iterable[Package], place: _Place, request: Request) -> Package:
@@ -157,7 +197,7 @@ class KubeletPackages:
             if self._key:
                 signature = await place.small(rpmindex.SIGNATURE, MAX_INDEX)
                 check = partial(openpgp.verify, self._key, index, signature, into)
-                await anyio.to_thread.run_sync(check)
+                index = await anyio.to_thread.run_sync(check)
         except Absent as error:
             if isinstance(place, _Folder) and not self._key:
                 return list(rpmindex.named(*place.files()))
@@ -180,18 +220,8 @@ class KubeletPackages:
     async def _release(self, place: _Place, into: Path) -> dict[str, str]:
         """File name → SHA-256 as the repository's index says, its signature verified where there is
         a key. Empty when it has no index, and none is asked for."""
-        signature = None
         try:
-            try:
-                signed = await place.small("InRelease", MAX_INDEX)
-                text = openpgp.text_of(signed)
-            except Absent:
-                signed = await place.small("Release", MAX_INDEX)
-                text = signed.decode(errors="replace")
-                signature = await place.small("Release.gpg", MAX_INDEX) if self._key else None
-            if self._key:
-                check = partial(openpgp.verify, self._key, signed, signature, into)
-                await anyio.to_thread.run_sync(check)
+            text = await self._release_text(place, into)
         except Absent as error:
             if self._key:
                 raise GivesWay(
@@ -200,9 +230,47 @@ class KubeletPackages:
             return {}
         except openpgp.NotSigned as error:
             raise ArtifactError(f"nothing is taken from {place.base}: {error}.") from error
+        # An unsigned local copy may be old on purpose, as on an air-gapped site.
+        if self._key or not isinstance(place, _Folder):
+            _check_not_expired(text, place.base)
         if sums := aptindex.sums_of(text):
             return sums
         raise GivesWay(f"the Release file of {place.base} lists no SHA-256 sums")
+
+    async def _release_text(self, place: _Place, into: Path) -> str:
+        """Return the text of `InRelease` or `Release`; with a key, only its verified part."""
+        signature = None
+        try:
+            data = await place.small("InRelease", MAX_INDEX)
+            if not self._key:
+                return openpgp.text_of(data)
+        except Absent:
+            data = await place.small("Release", MAX_INDEX)
+            if not self._key:
+                return data.decode(errors="replace")
+            signature = await place.small("Release.gpg", MAX_INDEX)
+        verified = await anyio.to_thread.run_sync(openpgp.verify, self._key, data, signature, into)
+        return verified.decode(errors="replace")
+
+
+def _is_protected(url: httpx2.URL) -> bool:
+    """Return whether a URL uses TLS or a private network. A signing key does not replace either."""
+    return url.scheme == "https" or is_private(url.host)
+
+
+def _check_not_expired(release: str, repository: str) -> None:
+    """Raise ArtifactError if the `Valid-Until` date of a `Release` file has passed."""
+    try:
+        expiry = aptindex.valid_until(release)
+    except (ValueError, OverflowError) as error:
+        raise ArtifactError(
+            f"the index of {repository} has an invalid Valid-Until date."
+        ) from error
+    if expiry is not None and expiry < datetime.now(UTC):
+        raise ArtifactError(
+            f"the index of {repository} expired on {expiry:%Y-%m-%d %H:%M %Z} (Valid-Until). "
+            "Update the mirror, or set artifacts.packages to a current repository."
+        )
 
 
 class _Folder:

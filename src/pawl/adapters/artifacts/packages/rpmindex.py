@@ -64,5 +64,5 @@ def _parsed(text: bytes) -> ElementTree.Element:
     """Return the root of an XML text; an empty one for what is none."""
     try:
         return ElementTree.fromstring(text)
-    except ElementTree.ParseError:
+    except (ElementTree.ParseError, LookupError, ValueError):  # the last two: bad encodings
         return ElementTree.Element("nothing")
