@@ -137,8 +137,8 @@ CASES: list[tuple[str, Severity, HostUse | None, Callable[[], ClusterState], Tar
      GOAL, "1.37"),
     ("U008", B, None, nodes(runtime="docker://20.10.7", kubelet=OLD), GOAL, "1.24"),
     ("U008", B, None, nodes(runtime="containerd://1.5.18"), GOAL, "1.26"),
-    ("U008", W, None, nodes(runtime="containerd://1.6.20"), GOAL, "1.37"),
-    ("U008", W, None, nodes(runtime="containerd://1.7.28"), GOAL, "1.37"),
+    ("U008", W, None, nodes(runtime="containerd://1.6.20"), GOAL, "1.36"),
+    ("U008", W, None, nodes(runtime="containerd://1.7.28"), GOAL, "1.36"),
     ("U008", W, None, nodes(runtime="containerd://2.1.9"), GOAL, "1.36"),
     ("U009", B, config_of_kubelet(("maxPods", "10")), hosts(cgroup_version=1), GOAL, "1.35"),
     ("U009", W, config_of_kubelet(("failCgroupV1", "false")), hosts(cgroup_version=1), GOAL,
@@ -255,6 +255,15 @@ def test_an_urgent_note_waits_for_a_person() -> None:
     assert "pawl changelog" in note.remedy
     assert found(None, notes=(replace(URGENT, acknowledged="Ada on 2026-11-24"),)) == ()
     assert found(None, notes=(replace(URGENT, verdict="does not apply"),)) == ()
+
+
+def test_advisory_note_is_a_warning() -> None:
+    (note,) = found(None, notes=(replace(URGENT, advisory="dashboards"),))
+    assert (note.code, note.severity) == ("PAWL-K006", W)
+
+
+def test_note_is_not_reported_when_a_check_reports_the_same_cause() -> None:
+    assert found(None, notes=(replace(URGENT, verdict="applies", enforced_by="PAWL-U009"),)) == ()
 
 
 def test_nobody_acknowledges_a_note_that_an_unread_host_might_rule_out() -> None:

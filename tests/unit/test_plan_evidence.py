@@ -249,13 +249,22 @@ def test_a_host_that_was_not_read_makes_it_incomplete(tmp_path: Path) -> None:
 
 
 def test_an_acknowledgement_lets_the_plan_through_and_is_in_it(tmp_path: Path) -> None:
-    session = Scripted(cluster(), api=ApiFacts(log_readers=("User ana",)))
-    with pytest.raises(Refused, match=r"PAWL-K001 .*139837-2d15c9.*User ana may read nodes/log"):
+    enforcing = replace(use("worker-1", "kubelet"), selinux="enforcing")
+    session = Scripted(cluster(), changes={"worker-1": enforcing})
+    with pytest.raises(Refused, match=r"PAWL-K001 .*139956-df661c.*enforcing on worker-1"):
         planned(session)
-    done = Acknowledgement(item="139837-2d15c9", by="Ada", at="2026-11-24", note="ana is trusted")
+    done = Acknowledgement(item="139956-df661c", by="Ada", at="2026-11-24", note="volumes checked")
     InJournal(session.journal).add((done,))
     the_plan = planned(session)
-    assert "Ada on 2026-11-24: ana is trusted" in [j.acknowledged for j in the_plan.notes]
+    assert "Ada on 2026-11-24: volumes checked" in [j.acknowledged for j in the_plan.notes]
+
+
+def test_plan_warns_when_a_service_account_can_read_kubelet_logs() -> None:
+    readers = ApiFacts(log_readers=("ServiceAccount argocd/server",), dynamic_resources=False)
+    the_plan = planned(Scripted(cluster(), api=readers))
+    assert [f.subject for f in the_plan.findings if f.code == "PAWL-K006"] == [
+        "release note 139837-2d15c9 (1.37.0)"
+    ]
 
 
 OLD = "networking.k8s.io/v1beta1"

@@ -5,14 +5,17 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from pawl.compat.adapters.manifests.trees import from_yaml
 from pawl.compat.changelog.decisions import RULES, decide
 from pawl.compat.changelog.facts import ApiFacts, Facts
-from pawl.compat.changelog.judge import judge
+from pawl.compat.changelog.judge import findings, judge, judged
 from pawl.compat.changelog.shipped import urgent
+from pawl.compat.inuse.documents import api_references
 from pawl.compat.inuse.facts import Document, FlagUse, HostUse, Setting, Variable
 from pawl.compat.knowledge.rows import key
 from pawl.compat.knowledge.store import shipped
 from pawl.compat.knowledge.table import table
+from pawl.model.facts import kubeadm_flags
 from pawl.model.facts.cluster import Unread
 from pawl.model.release_notes import URGENT, Item, Verdict
 from pawl.model.version import Version
@@ -108,6 +111,8 @@ APPLIES: list[tuple[int, Facts]] = [
     (126108, whole(("cp-1", flag("--feature-gates=RecoverVolumeExpansionFailure=true",
                                  "kube-apiserver")))),
     (126108, whole(("worker-1", setting("featureGates.RecoverVolumeExpansionFailure", "true")))),
+    (133779, whole(("worker-1", flag("--pod-infra-container-image=pause:3.10")))),
+    (136423, whole(("cp-1", flag("--flex-volume-plugin-dir=/opt", "kube-controller-manager")))),
     (130401, whole(("worker-1", variable("")))),
     (131411, whole(*(("cp-1", flag(f"--{name}=/pki/ca.crt", "kube-apiserver"))
                      for name in ("client-ca-file", "requestheader-client-ca-file")))),
@@ -183,3 +188,100 @@ def test_a_variable_of_kube_proxy_is_looked_for_in_its_daemon_set() -> None:
     assert verdict(daemons) == "does not apply", "an ordinary cluster of kubeadm is not held up"
     assert verdict(replace(daemons, **variable(""))) == "applies"
     assert verdict(read=False) == "needs a person"
+
+
+@pytest.mark.parametrize("minor", range(32, 38))
+def test_unmodified_kubeadm_cluster_needs_no_acknowledgement(minor: int) -> None:
+    pause = FlagUse(
+        component="kubelet", flag="--pod-infra-container-image=pause:3.10", path=kubeadm_flags.FILE
+    )
+    facts = with_static_pods(whole(("worker-1", {"flags": (pause,)})))
+    verdicts = judged(notes(f"1.{minor - 1}.0", f"1.{minor}.0"), facts, TABLES)
+    assert verdicts
+    assert [v.item.id for v in verdicts if v.blocks] == []
+
+
+def with_static_pods(facts: Facts) -> Facts:
+    """Return the same cluster with its API servers running as static pods."""
+    assert facts.state
+    hosts = tuple(
+        replace(host, installed=tuple(replace(i, pod=True) for i in host.installed))
+        for host in facts.state.hosts
+    )
+    return Facts(replace(facts.state, hosts=hosts), None, facts.in_use, facts.api)
+
+
+def unreviewed(text: str) -> Item:
+    return replace(item(1), text=text)
+
+
+def test_kubeadm_note_is_ruled_out_only_for_api_servers_that_are_units() -> None:
+    note = unreviewed("kubeadm: the upgrade removes a label from control plane nodes.")
+    assert judge(note, whole(), TABLES)[0] == "does not apply"
+    assert judge(note, with_static_pods(whole()), TABLES)[0] == "needs a person"
+
+
+@pytest.mark.parametrize(
+    ("text", "blocks"),
+    [
+        ("Windows nodes require containerd 2.0.", False),
+        ("The kubelet rejects this setting on all nodes, including Windows.", True),
+        ("Audit logs are now batched in time windows of one minute.", True),
+        ("Action required for custom scheduler plugin developers: rename the method.", False),
+        ("client-go: the discovery client was removed.", False),
+        ("Action required for CSI driver authors. Administrators must update drivers.", True),
+    ],
+)
+def test_unreviewed_note_blocks_unless_it_addresses_only_others(text: str, blocks: bool) -> None:
+    facts = whole()
+    assert facts.state
+    nodes = tuple(replace(n, os_image="Debian GNU/Linux 12") for n in facts.state.nodes)
+    linux = Facts(replace(facts.state, nodes=nodes), None, facts.in_use, facts.api)
+    assert judged([unreviewed(text)], linux, TABLES)[0].blocks == blocks
+
+
+def test_cgroup_v1_notes_leave_the_finding_to_the_preflight_check() -> None:
+    facts = whole()
+    assert facts.state
+    hosts = tuple(replace(host, cgroup_version=1) for host in facts.state.hosts)
+    old = Facts(replace(facts.state, hosts=hosts), None, facts.in_use, facts.api)
+    verdicts = judged(notes("1.34.0", "1.35.0"), old, TABLES)
+    assert [v.enforced_by for v in verdicts if v.verdict == "applies"] == ["PAWL-U009"] * 2
+    assert list(findings(verdicts)) == []
+
+
+@pytest.mark.parametrize(
+    ("spec", "field"),
+    [
+        ("{volumes: [{name: a, hostPath: {path: /secret}}]}", None),
+        ("{containers: [{env: [{name: secret, value: configMap}]}], serviceAccountName: ''}", None),
+        ("{serviceAccountName: backup}", "spec.serviceAccountName"),
+        ("{imagePullSecrets: [{name: registry}]}", "spec.imagePullSecrets"),
+        ("{volumes: [{name: a, configMap: {name: b}}]}", "spec.volumes[0].configMap"),
+        (
+            "{containers: [{envFrom: [{secretRef: {name: b}}]}]}",
+            "spec.containers[0].envFrom[0].secretRef",
+        ),
+    ],
+)
+def test_static_pod_note_applies_when_a_manifest_references_an_api_object(
+    spec: str, field: str | None
+) -> None:
+    (pod,) = from_yaml(f"kind: Pod\nspec: {spec}\n".encode())
+    references = tuple(api_references(pod, "/manifests/agent.yaml"))
+    verdict, evidence = judge(item(131837), whole(("cp-1", {"api_references": references})), TABLES)
+    assert verdict == ("applies" if field else "does not apply")
+    if field:
+        assert evidence == (f"the static pod in cp-1:/manifests/agent.yaml:2 uses {field}",)
+
+
+@pytest.mark.parametrize(
+    ("text", "title"),
+    [
+        ("ACTION REQUIRED:\n  \n  Removed a flag.", "Removed a flag."),
+        ("- [Action Required] CSI drivers must change.", "CSI drivers must change."),
+        ("**ACTION REQUIRED** for developers:\n  Rename it.", "for developers: Rename it."),
+    ],
+)
+def test_title_is_the_first_informative_line(text: str, title: str) -> None:
+    assert unreviewed(text).title == title

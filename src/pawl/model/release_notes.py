@@ -13,6 +13,8 @@ Verdict = Literal["applies", "does not apply", "needs a person"]
 
 URGENT: tuple[Category, ...] = ("urgent", "action required")
 """Categories that block a plan until they are ruled out or acknowledged."""
+TITLE_LENGTH = 160
+_MARKER = re.compile(r"^[\s*\[-]*action[ -]required[\]*:.!]*|^- ", re.I)
 
 
 class Item(msgspec.Struct, frozen=True, kw_only=True):
@@ -29,17 +31,36 @@ class Item(msgspec.Struct, frozen=True, kw_only=True):
     also: tuple[str, ...] = ()
 
     @property
+    def title(self) -> str:
+        """Return the start of the note on one line, without its "ACTION REQUIRED" marker."""
+        text = " ".join(_MARKER.sub("", self.text).split())
+        return text if len(text) <= TITLE_LENGTH else f"{text[: TITLE_LENGTH - 1]}…"
+
+    @property
     def links(self) -> tuple[str, ...]:
         return tuple(f"https://github.com/kubernetes/kubernetes/pull/{pr}" for pr in self.prs)
 
 
 class Judged(msgspec.Struct, frozen=True, kw_only=True):
-    """An item with its verdict for this cluster. `evidence` says why: each a sentence."""
+    """A release note with its verdict for one cluster.
+
+    `evidence` lists the reasons for the verdict. `advisory` is set for a note that cannot harm the
+    cluster during an upgrade, and names the readers that it addresses. `enforced_by` is the code of
+    the preflight check that reports the same cause, so that it is not reported twice.
+    """
 
     item: Item
     verdict: Verdict
     evidence: tuple[str, ...] = ()
     acknowledged: str = ""
+    advisory: str = ""
+    enforced_by: str = ""
+
+    @property
+    def warns(self) -> bool:
+        """Return whether the note is an urgent advisory that could concern this cluster."""
+        relevant = self.item.category in URGENT and self.verdict != "does not apply"
+        return relevant and bool(self.advisory) and not self.acknowledged
 
     @property
     def blocks(self) -> bool:
@@ -48,7 +69,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
         That is an urgent note that could apply, or a breaking change to something that this cluster
         uses.
         """
-        if self.acknowledged:
+        if self.acknowledged or self.advisory:
             return False
         if self.item.category == "breaking":
             return self.verdict == "applies"

@@ -135,10 +135,11 @@ def notes(plan: Plan) -> list[str]:
     """Return the urgent release notes on the way, each with its verdict and the evidence."""
     lines: list[str] = []
     for j in plan.notes:
-        first = j.item.text.splitlines()[0]
-        text = first if len(first) <= 150 else f"{first[:147]}…"
+        lines.append(f"{j.item.version} {j.item.id}  {j.item.title}")
+        if j.warns and j.verdict != "applies":
+            lines.append(f"  advisory: concerns {j.advisory}")
+            continue
         said = f"acknowledged by {j.acknowledged}" if j.acknowledged else j.verdict
-        lines.append(f"{j.item.version} {j.item.id}  {text}")
         lines.append(f"  {said}: {'; '.join(j.evidence)}" if j.evidence else f"  {said}")
     return lines
 

@@ -22,7 +22,7 @@ from pawl.adapters.hosts.reader import components_of
 from pawl.compat.adapters.manifests.trees import Unparsable, from_yaml
 from pawl.compat.inuse import documents as docs
 from pawl.compat.inuse import static_pod
-from pawl.compat.inuse.facts import Document, FlagUse, HostUse, SELinux, Variable
+from pawl.compat.inuse.facts import ApiReference, Document, FlagUse, HostUse, SELinux, Variable
 from pawl.compat.inuse.units import Unit, flags_of, merged
 from pawl.compat.lint.node import Node, too_large
 from pawl.compat.ports.inuse import Reading
@@ -123,6 +123,7 @@ class Gathered:
         self._running: dict[int, tuple[FlagUse, ...]] = {}
         self._variables: list[Variable] = []
         self._documents: list[Document] = []
+        self._references: list[ApiReference] = []
         self._contents: dict[str, bytes] = {}
         self._unread: list[Unread] = []
         self._runtime = ""
@@ -193,6 +194,7 @@ class Gathered:
         text = data.decode("utf-8", "replace")
         if kind == "manifest":
             for node in self._trees(path, data):
+                self._references += docs.api_references(node, path)
                 for found in static_pod.components(node, path):
                     self._flags += found.flags
                     self._variables += found.variables
@@ -265,6 +267,7 @@ class Gathered:
             flags=tuple(self._flags),
             documents=tuple(self._documents),
             variables=tuple(self._variables),
+            api_references=tuple(self._references),
             runtime=self._runtime,
             selinux=self._selinux,
             unread=tuple(dict.fromkeys(self._unread)),

@@ -12,12 +12,19 @@ from collections.abc import Callable, Iterator
 
 from pawl.compat.changelog.facts import Facts
 from pawl.compat.inuse.facts import HostUse, place
+from pawl.model.facts import kubeadm_flags
 from pawl.model.release_notes import Item, Verdict
 
 Decision = tuple[Verdict, tuple[str, ...]]
 Rule = Callable[[Facts], Decision | None]
 RULES: dict[int, Rule] = {}
 """Pull request -> its rule."""
+
+_ENFORCED = {
+    **dict.fromkeys((122082, 130161, 133779), "PAWL-U003"),
+    **dict.fromkeys((134298, 134744), "PAWL-U009"),
+}
+"""Pull request -> the preflight check that detects the same problem and names its location."""
 
 TRUSTED = (
     "Group system:masters",
@@ -34,6 +41,15 @@ def decide(item: Item, facts: Facts) -> Decision | None:
         if rule := RULES.get(pr):
             return rule(facts)
     return None
+
+
+def enforcing_check(item: Item, facts: Facts) -> str | None:
+    """Return the code of the preflight check that reports what this note is about, if any.
+
+    These checks need the configuration of every host, so none is named if some of it is unread.
+    """
+    codes = (_ENFORCED[pr] for pr in item.prs if pr in _ENFORCED)
+    return next(codes, None) if facts.files_read else None
 
 
 def rule(*prs: int) -> Callable[[Rule], Rule]:
@@ -157,7 +173,41 @@ def _flag_gone(component: str, flag: str) -> Rule:
 
 RULES[122082] = _flag_gone("kubelet", "keep-terminated-pod-volumes")
 RULES[130161] = _flag_gone("kubelet", "cloud-config")
-RULES[133779] = _flag_gone("kubelet", "pod-infra-container-image")
+
+
+@rule(133779)
+def pause_image_flag(facts: Facts) -> Decision | None:
+    """1.35 removes a kubelet flag. pawl deletes it from kubeadm's file, but from no other."""
+    if not facts.files_read:
+        return None
+    name = "pod-infra-container-image"
+    flags = [(u.host, f) for u in _kubelets(facts) for f in u.of("kubelet") if f.name == name]
+    remaining = [
+        f"kubelet on {host} runs with --{name}: {place(host, flag.path, flag.line)}"
+        for host, flag in flags
+        if flag.path != kubeadm_flags.FILE
+    ]
+    removed = f"the plan removes --{name} from {kubeadm_flags.FILE}"
+    return _verdict(remaining, removed if flags else f"no kubelet runs with --{name}")
+
+
+@rule(131837)
+def static_pod_references(facts: Facts) -> Decision | None:
+    """1.34: the kubelet rejects a static pod that references API objects."""
+    if not facts.files_read:
+        return None
+    rejected = [
+        f"the static pod in {place(use.host, reference.path, reference.line)} "
+        f"uses {reference.field}"
+        for use in facts.in_use or ()
+        for reference in use.api_references
+    ]
+    return _verdict(rejected, "no static pod references an API object")
+
+
+# 1.36: kubeadm no longer mounts the FlexVolume directory for the controller manager. The note
+# applies only to clusters that pass this flag.
+RULES[136423] = _flag_gone("kube-controller-manager", "flex-volume-plugin-dir")
 
 
 def _opt_in(gate: str) -> Rule:

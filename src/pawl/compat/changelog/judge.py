@@ -8,21 +8,19 @@ person; nothing is guessed away.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
-from pawl.compat.changelog.decisions import decide
+from pawl.compat.changelog.advisories import audience
+from pawl.compat.changelog.decisions import decide, enforcing_check
 from pawl.compat.changelog.facts import Facts, Use
 from pawl.compat.changelog.named import Named, going, named
 from pawl.compat.knowledge.rows import Gate, key
 from pawl.compat.knowledge.store import Knowledge
-from pawl.model.findings import Finding, Severity
+from pawl.model.findings import Finding, finding
 from pawl.model.release_notes import URGENT, Acknowledgement, Item, Judged, Verdict
 from pawl.model.version import Minor
 
-__all__ = ["CODE", "Facts", "Use", "findings", "judge", "judged"]
-
-CODE = "PAWL-K001"
-"""The finding of an urgent note that nobody has dealt with."""
+__all__ = ["Facts", "Use", "findings", "judge", "judged"]
 
 _GONE = re.compile(
     r"\b(?:remov|drop|lock|deprecat|delet)\w*\b[^.]{0,160}(?:\bgates?\b|\bflags?\b|--[a-z])"
@@ -37,6 +35,15 @@ _GATE = re.compile(r"(?<!--)\b(?:feature[ -]?)?gates?\b|\bfeature[ -]flags?\b", 
 _KUBEADM = re.compile(r"\W*(?:(?:the|in|removed?) )*\W*kubeadm\b", re.I)
 """Notes that begin so are about kubeadm. Others that name it may be about what it installs, and
 others install that too (CoreDNS, #92651)."""
+
+_WINDOWS = re.compile(r"\b(?:windows|winkernel|hcn|hns)\b", re.I)
+_NOT_ONLY_WINDOWS = re.compile(
+    r"\blinux\b|\ball (?:platforms|nodes|operating systems)\b"
+    r"|\b(?:including|except|excluding|also|as well as|not|non|unlike|than"
+    r"|time|maintenance|sliding|rate|congestion)[ -](?:(?:on|for|to) )?windows\b",
+    re.I,
+)
+"""Phrases in which "windows" does not limit a note to Windows nodes."""
 
 _CLIENT_GO = re.compile(
     r"^(?:\[?go\]?[: ]|`?(?:client-go|k8s\.io/[\w./-]+|apimachinery|code-generator|component-base|"
@@ -86,14 +93,13 @@ def _judged(item: Item, facts: Facts, knowledge: Knowledge) -> tuple[Verdict, tu
 def _not_here(item: Item, facts: Facts) -> str:
     """Return which part of Kubernetes the note is about that this cluster lacks; "" if none."""
     text, state = item.text, facts.state
-    if _KUBEADM.match(text) and (why := _own_units(facts)):
+    if _KUBEADM.match(text) and (why := _without_kubeadm(facts)):
         return why
-    windows = re.search(r"\b(windows|winkernel|hcn|hns)\b", text, re.I)
     if (
-        windows
+        _WINDOWS.search(text)
         and state
         and facts.nodes_read
-        and not re.search(r"\blinux\b", text, re.I)
+        and not _NOT_ONLY_WINDOWS.search(text)
         and all(n.os_image and "windows" not in n.os_image.lower() for n in state.nodes)
     ):
         return f"Windows: none of the {len(state.nodes)} nodes runs it"
@@ -102,14 +108,17 @@ def _not_here(item: Item, facts: Facts) -> str:
     return ""
 
 
-def _own_units(facts: Facts) -> str:
-    """Why notes about kubeadm do not matter, "" where they may: each API server is a program that
-    the host's own unit starts, and kubeadm makes static pods."""
+def _without_kubeadm(facts: Facts) -> str | None:
+    """Return the evidence that kubeadm did not create this cluster, or None if it may have.
+
+    kubeadm always runs the API server as a static pod, so a cluster whose API servers are all
+    systemd units is not managed by it.
+    """
     hosts = facts.state.hosts if facts.state else ()
-    servers = [h for h in hosts if "control-plane" in h.roles]
-    if not servers or any(not h.of("kube-apiserver").chosen for h in servers):
-        return ""
-    return f"kubeadm: it did not make the API servers of the {len(servers)} hosts, which are units"
+    servers = [h.of("kube-apiserver") for h in hosts if "control-plane" in h.roles]
+    if not servers or any(server.pod or not server.chosen for server in servers):
+        return None
+    return f"kubeadm does not manage this cluster: all {len(servers)} API servers are systemd units"
 
 
 def _runtime(text: str, facts: Facts) -> list[str]:
@@ -195,26 +204,37 @@ def judged(
         verdict, evidence = judge(item, facts, knowledge)
         ack = acks.get(item.id)
         said = f"{ack.by} on {ack.at}" + (f": {ack.note}" if ack.note else "") if ack else ""
-        out.append(Judged(item=item, verdict=verdict, evidence=evidence, acknowledged=said))
+        out.append(
+            Judged(
+                item=item,
+                verdict=verdict,
+                evidence=evidence,
+                acknowledged=said,
+                advisory=audience(item) or "",
+                enforced_by=(enforcing_check(item, facts) or "") if verdict == "applies" else "",
+            )
+        )
     return tuple(out)
 
 
-def findings(open_items: Iterable[Judged]) -> tuple[Finding, ...]:
-    """Return a blocker for each urgent note that nobody has acknowledged."""
-    found = []
-    for judged in open_items:
-        item, minor = judged.item, Minor.parse(judged.item.version)
-        first = item.text.splitlines()[0]
-        said = first if len(first) <= 200 else f"{first[:199]}…"
-        found.append(
-            Finding(
-                code=CODE,
-                severity=Severity.BLOCKER,
-                subject=f"release note {item.id} ({item.version})",
-                message=f"{said} [{judged.verdict}: {'; '.join(judged.evidence)}]",
-                remedy=f"Read it, act on it, then: pawl changelog {minor.major}.{minor.minor - 1} "
-                f"{minor} --ack {item.id} --by NAME --note TEXT.",
+def findings(notes: Iterable[Judged]) -> Iterator[Finding]:
+    """Yield a blocker for each note that needs an acknowledgement, and a warning for each advisory.
+
+    A note is skipped if a preflight check reports the same cause with a more precise remedy.
+    """
+    for note in notes:
+        item, minor = note.item, Minor.parse(note.item.version)
+        subject = f"release note {item.id} ({item.version})"
+        command = f"pawl changelog {minor.major}.{minor.minor - 1} {minor}"
+        if note.warns:
+            remedy = f"This note concerns {note.advisory}. `{command}` prints the full text."
+            yield finding("K006", subject, item.title, remedy, warn=True, minor=str(minor))
+        elif note.blocks and not note.enforced_by:
+            yield finding(
+                "K001",
+                subject,
+                f"{item.title} [{note.verdict}: {'; '.join(note.evidence)}]",
+                f"Read the note with `{command}`, act on it, and then run "
+                f"`{command} --ack {item.id} --by NAME --note TEXT`.",
                 minor=str(minor),
             )
-        )
-    return tuple(found)

@@ -70,6 +70,8 @@ def _entry(j: Judged) -> str:
     where += [links] * bool(links) + [f"SIG {', '.join(item.sigs)}"] * bool(item.sigs)
     lines.append(f"  <br>{' · '.join(where)}")
     lines += [f"  <br>→ {md(e)}" for e in j.evidence]
+    if j.warns:
+        lines.append(f"  <br>Advisory for {j.advisory}; it does not block a plan.")
     if j.acknowledged:
         lines.append(f"  <br>acknowledged by {md(j.acknowledged)}")
     return "\n".join(lines)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from pawl.compat.inuse.facts import Document, FlagUse, Setting
+from pawl.compat.inuse.facts import ApiReference, Document, FlagUse, Setting
 from pawl.compat.lint.node import Node
 
 FILES: dict[str, str] = {
@@ -39,6 +39,13 @@ SECRET_FILES: dict[str, str] = {
 PROVIDERS = ("identity", "aescbc", "aesgcm", "secretbox", "kms")
 _SECRET_KEY = re.compile(r"token|secret|password|header|certificate-authority-data", re.I)
 _ETCD_CONFIG = "etcd"
+_API_REFERENCE = re.compile(
+    r"spec\.(?:serviceAccountName|serviceAccount|imagePullSecrets|resourceClaims"
+    r"|(?:volumes|containers|initContainers)\[\S*?\.(?:secret|secretRef|secretKeyRef|configMap"
+    r"|configMapRef|configMapKeyRef|csi|glusterfs|azureFile|persistentVolumeClaim|ephemeral"
+    r"|serviceAccountToken|clusterTrustBundle|podCertificate))\b"
+)
+"""The fields that `HasAPIObjectReference` rejects (Kubernetes 1.34, pkg/api/pod/util.go)."""
 
 
 def files_named(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, bool, str]]:
@@ -71,6 +78,14 @@ def document(node: Node, component: str, role: str, path: str) -> Document:
         line=head.line if head else node.line,
         settings=tuple(settings),
     )
+
+
+def api_references(pod: Node, path: str) -> Iterator[ApiReference]:
+    """Yield the first field of a static pod that refers to an API object, if there is one."""
+    for key, scalar in _flat(pod, ""):
+        if scalar.value != "" and (match := _API_REFERENCE.match(key)):
+            yield ApiReference(field=match[0], path=path, line=scalar.line)
+            return
 
 
 def _flat(node: Node, above: str) -> Iterator[tuple[str, Node]]:

@@ -78,6 +78,14 @@ class Variable(Fact, frozen=True, kw_only=True):
     line: int = 0
 
 
+class ApiReference(Fact, frozen=True, kw_only=True):
+    """A field of a static pod manifest that refers to an API object, such as a Secret."""
+
+    field: str
+    path: str
+    line: int = 0
+
+
 class HostUse(Fact, frozen=True, kw_only=True):
     """Everything that is in use on one host. `runtime` is "containerd 2.1.4", "" when not known."""
 
@@ -85,6 +93,7 @@ class HostUse(Fact, frozen=True, kw_only=True):
     flags: tuple[FlagUse, ...] = ()
     documents: tuple[Document, ...] = ()
     variables: tuple[Variable, ...] = ()
+    api_references: tuple[ApiReference, ...] = ()
     runtime: str = ""
     selinux: SELinux = ""
     unread: tuple[Unread, ...] = ()

@@ -13,7 +13,7 @@ from pawl.rules.checks.facts import Facts, check
 from pawl.rules.plan_evidence import PlanEvidence
 
 
-@check(K001="an urgent release note waits for a person")
+@check(K001="an urgent release note needs an acknowledgement", K006="a release note is an advisory")
 def release_notes(facts: Facts) -> Iterator[Finding]:
     """Find urgent notes that nobody has dealt with. While a source that was not read refuses the
     plan anyway, those that facts might rule out are left for the next one."""
@@ -21,7 +21,7 @@ def release_notes(facts: Facts) -> Iterator[Finding]:
         return
     read = not interrupted.unexplained(facts.state, facts.target)
     notes = facts.evidence.notes
-    yield from note_findings(j for j in notes if j.blocks and (read or j.verdict == "applies"))
+    yield from note_findings(j for j in notes if read or j.verdict == "applies")
 
 
 @check(K002="release notes on the way were not read")
