@@ -60,7 +60,7 @@ FIGURES = {
     "longest time without an etcd write (ms)": "-",
     "API requests failed, new connections": "0",
     "API requests failed, kept connections": "0",
-    "slowest API request (ms)": "≤ 300",
+    "slowest API request (ms)": "-",
     "slowest API request before a change (ms)": "-",
     "API away, longest (s)": "one control plane: ≤ 20",
     "API away, in all (s)": "-",

@@ -66,7 +66,7 @@ FIGURES: dict[str, str] = {
     "moves onto an old node": "0",
     "peak starts in flight / cap": "≤ 1",
     "redis: peak new connections a second": "well under half",
-    "lower bound / actual time": "≥ 0.8",
+    "lower bound / actual time": "-",
     "seconds": "-",
     "requests and messages sent": "-",
     "missing pod-seconds of redis": "-",

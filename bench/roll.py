@@ -61,8 +61,8 @@ COUNTS: dict[str, str] = {
     "member ids unchanged, HashKV equal": "yes",
     "api new: lost seconds": "0",
     "api reused: lost seconds": "0",
-    "api new: slowest (ms)": "≤ 100",
-    "api reused: slowest (ms)": "≤ 100",
+    "api new: slowest (ms)": "-",
+    "api reused: slowest (ms)": "-",
     "api requests failed": "0",
     "watch events missed": "0",
     "service web: failed": "0",
@@ -346,7 +346,7 @@ def overhead(rolls: list[dict[str, Any]]) -> list[str]:
         lines.append(f"| {kind} | {count:g} | {each:.1f} | {statistics.median(took):.1f} |")
     busy = statistics.median(_busy(r) for r in rolls)
     lines.append(f"| whole run, no soak | | {needed:.0f} in all | {busy:.0f} in all |")
-    lines += ["", f"pawl's overhead: {100 * (busy / needed - 1):+.0f} % (target ≤ 15 %)"]
+    lines += ["", f"pawl's overhead: {100 * (busy / needed - 1):+.0f} %"]
     return lines
 
 

@@ -236,27 +236,6 @@ start() {
 	rm -rf -- "${stopped:?}/$1"
 }
 
-# hurry PID: have an API server that is about to be stopped come before all else on its CPUs, from a second before its
-# --shutdown-delay-duration is over. Then it refuses requests until it has told each connection that it ends, and who is
-# refused waits a second (docs/benchmarks.md). Nothing is to be given back, as the process ends, and its pod with it.
-hurry() {
-	[ -r "/proc/$1/cmdline" ] || return 0
-	serves=$(tr '\0' '\n' <"/proc/$1/cmdline" | sed -n 's/^--shutdown-delay-duration=\([1-9][0-9]*\)s$/\1/p')
-	[ -n "$serves" ] || return 0
-	# Its priority counts within its control group alone: those of a container and of its pod weigh against others. crun
-	# makes one more within the container's.
-	group=$(sed -n '/kubepods/ { s/^[^:]*:[^:]*://; s,/container$,,; p; q }' "/proc/$1/cgroup")
-	# That directory is of this process alone, whoever gets its number afterwards.
-	(
-		set +e
-		cd -- "/proc/$1/task" && sleep "$((serves - 1))" || exit
-		renice -n -20 $(ls)
-		for each in $group ${group%/*}; do
-			echo 262144 >"/sys/fs/cgroup/cpu$each/cpu.shares" || echo 10000 >"/sys/fs/cgroup$each/cpu.weight"
-		done
-	) </dev/null >/dev/null 2>&1 9>&- &
-}
-
 case $epoch in '' | *[!0-9]*) fail 64 "the epoch must be a number" ;; esac
 mkdir -p -- "$(dirname -- "$epoch_file")"
 umask 077 # who may read the lock may hold it, and with it the start of what was stopped here
@@ -374,10 +353,6 @@ stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: order the stop; who
 		printf '%s\n' "$epoch" "$boot" "$3" "$4" "$5" "$2" "$6" >"$stopped/$1/record"
 	fi
 	order stop "$2"
-	hurry "$(systemctl show -p MainPID -- "$2" | cut -d= -f2)" || : # the stop is ordered, whatever comes of this
-	;;
-hurry) # PID: of a static pod that was parked
-	hurry "$1" || :
 	;;
 start) # COMPONENT UNIT
 	start "$1" "$2"

@@ -60,7 +60,6 @@ pid() {{ # of its main process, on the host
 """With the component and the name of its pod. By the pod it is told from others of that name in
 kube-system: a second scheduler, say."""
 RUNNING = f"{_CRICTL}running\n"
-PID = f"{_CRICTL}pid\n"
 ENDED = f"""\
 {_CRICTL}pid=$(pid) tenths=0
 while [ -n "$pid" ] && [ -e "/proc/$pid" ] && [ "$tenths" -lt 50 ]; do
@@ -276,8 +275,6 @@ class StaticPods:
             return
         path, ran = self._layout.flags_file(component), back_to.version if back_to else ""
         await self._hosts.guarded(host, epoch, "park", component, path, ran, since=since)
-        if pid := (await self._ask(host, component, PID)).strip():
-            await self._hosts.guarded(host, epoch, "hurry", pid)
         if await self._until(host, component, runs=False, seconds=timeout):
             self._ended[host, component] = time.monotonic()
             return
