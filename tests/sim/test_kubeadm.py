@@ -603,3 +603,32 @@ async def test_an_etcd_that_is_a_unit_beside_static_pods_has_steps_of_its_own() 
     ended = await drive(cluster, planned(cluster, UP))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert versions(cluster)["etcd"] == {"3.6.14"}
+
+
+@virtual
+async def test_control_plane_is_uncordoned_when_an_image_cannot_be_staged_again() -> None:
+    cluster = SimCluster(kubeadm=True, elections=None)
+
+    def remove_image(world: World) -> None:
+        world.lost_images.add(("cp-3", "kube-scheduler", "1.37.0"))
+        world.bad_checksums.add(("kube-scheduler", "1.37.0"))
+
+    cluster.world.on("after", "kubeadm-upgrade", "cp-3 apply 1.37.0", remove_image)
+    ended = await drive(cluster, planned(cluster, Target(kubernetes="1.37.0")))
+    assert (ended.outcome, "kube-scheduler 1.37.0" in ended.why) == ("failed", True), ended.why
+    assert not any(n.unschedulable for n in cluster.state().nodes)
+
+
+@virtual
+async def test_control_plane_is_back_in_service_when_its_package_cannot_be_installed() -> None:
+    cluster = SimCluster(kubeadm=True, elections=None)
+
+    def fail_installation(world: World) -> None:
+        raise StepFailed("dpkg could not install the packages.")
+
+    cluster.world.on("before", "switch", "cp-3/kubelet to 1.37.0", fail_installation)
+    plan = planned(cluster, Target(kubernetes="1.37.0"))
+    ended = await drive(cluster, plan)
+    assert (ended.outcome, "dpkg could not" in ended.why) == ("failed", True), ended.why
+    assert not any(n.unschedulable for n in cluster.state().nodes)
+    assert {b.admin for b in cluster.state().balancer} == {"ready"}

@@ -18,7 +18,7 @@ from pawl.engine.concurrent import gather
 from pawl.engine.context import Context, Interrupted
 from pawl.model.actions import SwapControlPlaneNode
 from pawl.model.binaries import Place
-from pawl.model.errors import StepFailed
+from pawl.model.errors import ArtifactError, StepFailed
 from pawl.model.facts import etcd_flags, flags
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plural import counted
@@ -87,13 +87,12 @@ async def swap_control_plane_node(action: SwapControlPlaneNode, ctx: Context) ->
                 goes_back=goes_back,
             ),
         )
-    except (component.Untouched, Interrupted):
-        if ctx.state.installed(host, "kubelet").up:
-            await nodes.give_back(ctx, name)
-        raise
     except component.WentBack:
         await kubelet_restart.settled(ctx, host, action, times=1)
         await nodes.give_back(ctx, name)
+        raise
+    except (StepFailed, ArtifactError, Interrupted) as error:
+        await nodes.uncordon_after_failure(ctx, host, action, error)
         raise
     for other in await gather(partial(programs.other, ctx), action.installs(ctx.state)):
         if other:

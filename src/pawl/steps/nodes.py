@@ -12,7 +12,7 @@ from pawl.drain.drain import Stalled, accepted_bare, drain
 from pawl.engine import own_marks
 from pawl.engine.context import Context, Interrupted
 from pawl.model.actions import AddNode, CloseNodes, OpenNodes, RetireNode, SwapNode
-from pawl.model.errors import StepFailed, Temporary, Unreachable
+from pawl.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState, Node
 from pawl.model.plural import counted
@@ -100,18 +100,34 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
                 else None,
             ),
         )
-    except (component.Untouched, Interrupted):
-        if ctx.state.installed(host, "kubelet").up:
-            await give_back(ctx, name)
-        raise
     except component.WentBack:
         await kubelet_restart.settled(ctx, host, action)
         await give_back(ctx, name)
+        raise
+    except (StepFailed, ArtifactError, Interrupted) as error:
+        await uncordon_after_failure(ctx, host, action, error)
         raise
     await kubelet_restart.settled(ctx, host, action)
     await give_back(ctx, name)
     pods = counted(ctx.pods_moved(), "pod", "were")
     return f"node {name} runs kubelet {action.target}; {pods} moved for it."
+
+
+async def uncordon_after_failure(
+    ctx: Context, host: str, action: SwapNode, error: Exception
+) -> None:
+    """Uncordon the node of a failed step if its old kubelet is still running.
+
+    The node stays cordoned if the step will be retried, or if the new kubelet has started but has
+    not been verified.
+    """
+    kubelet = ctx.state.installed(host, "kubelet")
+    unchanged = isinstance(error, component.Untouched | Interrupted) or (
+        kubelet.runs != action.target
+        and all(ctx.state.installed(host, c).up for c in action.restarts)
+    )
+    if kubelet.up and unchanged and not isinstance(error, Temporary):
+        await give_back(ctx, action.node)
 
 
 async def configure(ctx: Context, host: str, action: SwapNode) -> None:
