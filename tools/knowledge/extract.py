@@ -181,7 +181,7 @@ def etcd(kubernetes: Path) -> dict[str, str]:
     out = {}
     constants = kubernetes / "cmd/kubeadm/app/constants/constants.go"
     text = constants.read_text() if constants.exists() else ""
-    if m := re.search(r'MinExternalEtcdVersion = "([\d.]+)"', text):
+    if m := re.search(r'MinExternalEtcdVersion = "([\d.]+)', text):
         out["kubeadm_minimum_external"] = m[1]
     if m := re.search(r'DefaultEtcdVersion = "([\d.]+)', text):
         out["kubeadm_default"] = m[1]

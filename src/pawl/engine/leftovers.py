@@ -128,6 +128,8 @@ def _planned(it: Out, plan: Plan, view: RunView, state: ClusterState) -> bool:
     there. A swap that comes later would never have its turn: those before it wait while anything
     else is down. A run that is aborted finishes only what is half done.
     """
+    if len(plan.source.members) == 2 and state.installed(it.host, "etcd").state == "down":
+        return False  # two members have no quorum now: end the downtime first
     names = {it.host, *(n.name for n in state.nodes if n.host == it.host)}
     left = [s for s in plan.steps if not view.step(s.id).done]
     begun = [s.action for s in left if s.action.place in names and view.step(s.id).attempts]

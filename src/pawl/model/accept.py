@@ -18,7 +18,7 @@ from pawl.model.dates import is_iso_date
 from pawl.model.errors import ConfigError
 from pawl.model.findings import Finding, Severity
 
-GUARDS = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-W")
+GUARDS = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
 WAIVABLE_GUARDS = (
     "PAWL-C010",
     "PAWL-W003",

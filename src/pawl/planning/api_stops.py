@@ -14,6 +14,9 @@ from pawl.model.version import minor_of
 from pawl.rules import graceful_stop
 
 API_SERVER = "kube-apiserver"
+QUORUM_LOST = (
+    "the API is down during the restart, because two etcd members need each other for quorum"
+)
 
 
 def disruption(host: str, state: ClusterState, config: Config) -> str:

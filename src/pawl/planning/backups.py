@@ -18,7 +18,7 @@ def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
     host = _source(draft.state, prefer)
     if not host:
         draft.refuse(
-            "No etcd member is healthy, so no snapshot can be made: bring etcd back first."
+            "No etcd member is healthy, so no snapshot can be made: bring etcd back first.", "P002"
         )
         return
     draft.add(

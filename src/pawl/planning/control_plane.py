@@ -49,7 +49,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
     """Add all steps that bring API servers and controllers to `target`, one minor up at most."""
     versions = [v for a in draft.state.api_servers if (v := version_of(API_SERVER, a, draft.state))]
     if not versions:
-        draft.refuse("No API server's version could be read: fix `pawl status` first.")
+        draft.refuse("No API server's version could be read: fix `pawl status` first.", "P002")
         return
     if why := apart("API servers", versions, target):
         draft.refuse(why)
@@ -79,7 +79,8 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
             draft.refuse(
                 f"Replacing control-plane machines would bring a controller-manager of "
                 f"{target.minor_line} beside API servers of {old}: use --strategy "
-                "control-plane=in-place, or the two-step upgrade."
+                "control-plane=in-place, or the two-step upgrade.",
+                "P003",
             )
             return
         _replace(draft, target, emulate)
@@ -356,7 +357,8 @@ def go_back(draft: Draft, to: Mapping[tuple[str, str], Version]) -> None:
         draft.refuse(
             f"API server {', '.join(beyond)} already serves a newer minor than "
             f"{min(to.values()).minor_line}: after the finish the old binary is no safe way back; "
-            "restore a snapshot of etcd, or stay."
+            "restore a snapshot of etcd, or stay.",
+            "P005",
         )
         return
     retired = set()
@@ -404,7 +406,7 @@ def _old_machine_again(draft: Draft, old: str, new: str) -> None:
     server = draft.state.api_server(old)
     version = version_of(API_SERVER, server, draft.state) if server else None
     if version is None:
-        draft.refuse(f"The version of API server {old} is not known: bring it back first.")
+        draft.refuse(f"The version of API server {old} is not known: bring it back first.", "P002")
         return
     for c in draft.state.controllers:
         if c.host == old:

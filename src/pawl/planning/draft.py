@@ -61,9 +61,16 @@ class Draft:
         """Return whether the target includes this part ("etcd", "control-plane", "nodes")."""
         return not self.target.only or part in self.target.only
 
-    def refuse(self, problem: str) -> None:
-        if problem not in self.problems:
-            self.problems.append(problem)
+    def refuse(self, problem: str, code: str = "P001") -> None:
+        """Record why no plan is possible.
+
+        Args:
+            problem: The cause, followed by the remedy.
+            code: A finding code without its "PAWL-" prefix (see `pawl.rules.checks.CODES`).
+        """
+        reason = f"PAWL-{code} {problem}"
+        if reason not in self.problems:
+            self.problems.append(reason)
 
     def add(
         self,
@@ -123,10 +130,14 @@ class Draft:
         broken = invariants.broken_by(action, self.state)
         out = interrupted.out_of_service(self.state, self.target) if broken else []
         if left := next((host for host in out if host != action.place), ""):
-            self.refuse(f"{left} {interrupted.NEEDED} {interrupted.END_FIRST}")
+            self.refuse(f"{left} {interrupted.NEEDED} {interrupted.END_FIRST}", "P004")
             return
         for sentence in broken:
-            self.refuse(f"{sentence} (in step {step_id})")
+            self.refuse(
+                f"Step {step_id} is unsafe: {sentence} Check the components with `pawl status`, "
+                "then repair or upgrade the affected ones first.",
+                "P004",
+            )
 
     def _write_manifest(self, action: AnyAction) -> None:
         """Note what an API server's manifest gets when the first step takes it away."""

@@ -32,11 +32,11 @@ from pawl.model.facts import stacked
 from pawl.model.facts.cluster import ClusterState, EtcdMember
 from pawl.model.plan import Phase
 from pawl.model.version import Minor, Version, minor_of
-from pawl.planning.api_stops import API_SERVER, with_others
+from pawl.planning.api_stops import API_SERVER, QUORUM_LOST, with_others
 from pawl.planning.backups import back_up, point_of_no_return
 from pawl.planning.control_plane_nodes import shares_restart
 from pawl.planning.draft import BEFORE_A_STOP, Draft
-from pawl.rules import etcd
+from pawl.rules import etcd, quorum
 from pawl.rules.versions import apart, version_of
 
 LAST_MEMBER = "etcd-last-member"
@@ -75,17 +75,13 @@ def plan_etcd(draft: Draft) -> None:
     state = draft.state
     versions = [v for m in state.members if (v := version_of("etcd", m, state)) is not None]
     if not versions:
-        draft.refuse("No etcd member's version could be read: fix `pawl status` first.")
+        draft.refuse("No etcd member's version could be read: fix `pawl status` first.", "P002")
         return
-    if len(state.voters) == 2:
+    if quorum.announced_outage(state) and draft.target.etcd_strategy == "replace":
         draft.refuse(
-            "etcd has two members, of which none may stop: add a third member before the upgrade."
-        )
-        return
-    if len(state.voters) == 1 and draft.target.etcd_strategy == "replace":
-        draft.refuse(
-            "etcd has one member: while its machine is made anew there is no API, so no Lease that "
-            "keeps a second pawl away. Use --strategy etcd=in-place, or add two members first."
+            "etcd has fewer than three members, so it has no quorum while a machine is replaced, "
+            "and pawl cannot hold its Lease. Use --strategy etcd=in-place, or add members first.",
+            "P003",
         )
         return
     highest, lowest = max(versions), min(versions)
@@ -214,7 +210,8 @@ def _hop(draft: Draft, target: Version) -> None:
     if floor is not None and unknown:
         draft.refuse(
             f"etcd {target.minor_line} needs every member at {floor.at_least} or newer before, and "
-            f"the version of {', '.join(unknown)} is not known: bring it back first."
+            f"the version of {', '.join(unknown)} is not known: bring it back first.",
+            "P002",
         )
     _stage_and_back_up(draft, todo, target)
     for member in todo[:-1]:
@@ -245,6 +242,8 @@ def _disruption(draft: Draft, member: EtcdMember) -> str:
     """Return who notices that a member restarts. Where it is a static pod, an API server that asks
     it alone does so too."""
     host, state = member.host, draft.state
+    if len(state.voters) == 2:
+        return QUORUM_LOST
     if len(state.voters) == 1:
         return "etcd and every API server are down for the restart, a few seconds"
     told = "clients of this endpoint reconnect; writes pause for at most 150 ms"
@@ -374,19 +373,22 @@ def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
     if rule is None:
         draft.refuse(
             f"etcd offers no online downgrade from {highest.minor_line} to {target.minor_line}: "
-            "only one minor, from 3.6 on; otherwise restore a snapshot on the whole cluster."
+            "only one minor, from 3.6 on; otherwise restore a snapshot on the whole cluster.",
+            "P005",
         )
         return
     if target < rule.at_least:
         draft.refuse(
             f"etcd {target} cannot read what {highest.minor_line} leaves: downgrade to "
-            f"{rule.at_least} or newer."
+            f"{rule.at_least} or newer.",
+            "P005",
         )
         return
     if draft.target.etcd_strategy == "replace":
         draft.refuse(
             "A downgrade must not exchange snapshots, so machines are not replaced meanwhile "
-            "(etcd#19147): use --strategy etcd=in-place."
+            "(etcd#19147): use --strategy etcd=in-place.",
+            "P003",
         )
         return
     state = draft.state

@@ -64,7 +64,8 @@ def plan_nodes(draft: Draft, target: Version) -> None:
     if draft.target.pool:
         if draft.target.pool not in pools:
             draft.refuse(
-                f"There is no pool {draft.target.pool}; known: {', '.join(pools) or 'none'}."
+                f"There is no pool {draft.target.pool}; known: {', '.join(pools) or 'none'}. "
+                "Pass one of them to --pool."
             )
             return
         pools = [draft.target.pool]
@@ -284,6 +285,8 @@ def disruption(draft: Draft, host: str, restarts: tuple[str, ...]) -> str:
     pods = (*restarts, *others)
     restart = "restart" if len(pods) > 1 else "restarts"
     told = f"{_DRAINED}; {', '.join(pods)} {restart} with the kubelet"
+    if "etcd" in restarts and len(draft.state.voters) == 2:
+        return f"{told}: {api_stops.QUORUM_LOST}"
     if api_stops.API_SERVER not in restarts:
         return told
     return api_stops.with_others(told, host, draft.state, draft.config)

@@ -124,7 +124,7 @@ def plan(
 
 def _said_already(problem: str, blockers: Sequence[Finding]) -> bool:
     """Return whether a check has reported the same problem, with its remedy."""
-    bare = problem.split(" (in step ")[0]
+    bare = problem.partition(" ")[2].split(" is unsafe: ")[-1].split(" Check the components ")[0]
     return any(bare in f.message or bare.endswith(f"{f.message} {f.remedy}") for f in blockers)
 
 

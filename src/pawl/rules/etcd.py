@@ -235,7 +235,8 @@ def hops(
             if patch is None or patch < floor.at_least:
                 return tuple(path), (
                     f"etcd {into} needs every member at {floor.at_least} or newer "
-                    f"({floor.why}), and no such release of {here.minor_line} is known.",
+                    f"({floor.why}), and no such release of {here.minor_line} is known. "
+                    f"Upgrade to it first with --etcd {floor.at_least}.",
                 )
             path.append(patch)
         if into == target.minor_line:
@@ -243,7 +244,10 @@ def hops(
         else:
             nxt = releases.get(into)
         if nxt is None:
-            return tuple(path), (f"no release of etcd {into} is known to pass through.",)
+            return tuple(path), (
+                f"no release of etcd {into} is known to pass through. Name one with --release "
+                f"{into}={into}.Z.",
+            )
         path.append(nxt)
         here = nxt
     if here < target:

@@ -4,7 +4,7 @@ The planner asks it of every step that it adds (`broken_by`), the decision of th
 about to start: so the hard invariants are asserted twice, over states that nobody had to wait for.
 
 The invariants:
-  1. etcd keeps quorum, unless it has a single member, whose restart the plan announces;
+  1. etcd keeps quorum, unless it has one or two members, in which case the plan announces downtime;
   2. at most one etcd member and at most one API server are down at once;
   3. no component breaches the version skew policy against any live one (an API server counts as
      what it emulates);
@@ -23,7 +23,7 @@ def violations(state: ClusterState) -> tuple[str, ...]:
     found = list(skew.breaches(state))
     voters = state.voters
     down = [m.name for m in voters if not m.healthy]
-    if len(voters) > 1 and not quorum.kept(state):
+    if not quorum.announced_outage(state) and not quorum.kept(state):
         found.append(
             f"etcd has {len(voters) - len(down)} of {len(voters)} voters healthy and needs "
             f"{quorum.size(len(voters))} for quorum."

@@ -10,8 +10,8 @@ The first alone would let a five-member cluster be rolled with one member alread
 fault would then stop all writes, so a voluntary step asks for more. It differs from Cluster API's
 projection, which is for remove-then-add and would allow two members to become one.
 
-Two members tolerate no stop at all (q = 2), so they are refused. One member has no quorum to
-keep: its restart is an outage, allowed only when announced.
+A cluster of one or two members loses quorum whenever a member restarts. The plan announces that
+downtime, and the other member of a pair must be healthy before each restart.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ def kept(state: ClusterState) -> bool:
 
 
 def announced_outage(state: ClusterState) -> bool:
-    """Return whether etcd has a single member, so that each restart is an announced outage."""
-    return len(state.voters) == 1
+    """Return whether etcd has one or two voters, so that restarting one causes downtime."""
+    return len(state.voters) in (1, 2)
 
 
 def why_not_stop(state: ClusterState, host: str) -> str:
@@ -57,12 +57,10 @@ def why_not_stop(state: ClusterState, host: str) -> str:
             f"etcd lists {len(there)} members on {host} ({', '.join(there)}): remove the one that "
             "is gone first, with `etcdctl member remove`."
         )
-    if len(voters) == 2:
-        return "two etcd members tolerate no stop: add a third member first."
     others = healthy_others(state, host)
     need = size(len(voters))
     sick = [m.name for m in voters if m.host != host and not m.healthy]
-    if len(others) < need:
+    if len(others) < need and not announced_outage(state):
         return (
             f"only {len(others)} of {len(voters)} etcd voters besides {host} are healthy, and "
             f"{need} are needed for quorum: fix {', '.join(sick)} first."

@@ -282,6 +282,10 @@ def _missed_the_api(host: str, it: Installed, state: ClusterState) -> bool:
     answers."""
     if it.component not in CONTROLLERS:
         return False
+    if len(state.voters) == 2:  # every API server was down while either member restarted
+        members = (state.installed(m.host, "etcd").since for m in state.voters)
+        if it.since < max(members) + RETURNS:
+            return True
     if len(state.api_servers) == 1:
         host = state.api_servers[0].host
     elif not skew.asks_beside(host, it.component, state):

@@ -146,11 +146,12 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
     def ends_first(self, state: ClusterState) -> tuple[str, ...]:
         """Return the pods that pawl ends before the kubelet changes: API server, then etcd.
 
-        The new kubelet would end both at once. With a single API server pawl ends none, because
-        the API would be away for longer.
+        The new kubelet would end both at once. With a single API server, or two etcd members, pawl
+        ends none, because that would extend the downtime.
         """
         pods = ("kube-apiserver", "etcd")
-        return pods if {*pods} <= {*self.started_anew} and len(state.api_servers) > 1 else ()
+        redundant = len(state.api_servers) > 1 and len(state.voters) != 2
+        return pods if {*pods} <= {*self.started_anew} and redundant else ()
 
     def runs(self, state: ClusterState) -> str | None:
         node = state.node(self.node)

@@ -13,6 +13,7 @@ from pawl.rules.checks import (
     control_plane,
     demands,
     etcd,
+    etcd_version,
     hosts,
     in_use,
     nodes,
@@ -28,6 +29,7 @@ SUBJECTS = (
     hosts,
     static_pods,
     etcd,
+    etcd_version,
     control_plane,
     api_server_stops,
     nodes,
@@ -41,10 +43,16 @@ SUBJECTS = (
 
 CODES: dict[str, str] = {
     **REGISTRY.codes,
+    "PAWL-P001": "the target cannot be reached as requested",
+    "PAWL-P002": "the planner needs a component that is down",
+    "PAWL-P003": "the strategy cannot be used on this cluster",
+    "PAWL-P004": "a step would violate a safety invariant",
+    "PAWL-P005": "a downgrade is not possible",
     "PAWL-K004": "a waiver covers nothing",
     "PAWL-K005": "a waiver is over",
 }
-"""Every code with its meaning in a few words; the last two come from `pawl.model.accept`."""
+"""Every code with its meaning in a few words. The planner raises the P codes, and
+`pawl.model.accept` the last two."""
 
 
 def run(facts: Facts) -> tuple[Finding, ...]:

@@ -95,6 +95,15 @@ def balanced(facts: Facts) -> Iterator[Finding]:
         return
     serving = [a.host for a in servers if state.in_balancer(a.host) or interrupted.server(a, state)]
     left = facts.config.policy.limits.min_api_servers
+    if left == len(servers) == len(serving) == 2 and not replacing:
+        yield finding(
+            "C002",
+            "load balancer",
+            "has two API servers, so one handles all requests while the other restarts.",
+            "Check that one API server can handle the full load, or add a third.",
+            warn=True,
+        )
+        return
     needed = left if replacing else left + 1
     if replacing and len(servers) == 1:
         needed = 1

@@ -147,13 +147,19 @@ def quota(facts: Facts) -> Iterator[Finding]:
     E018="etcd has an even number of members",
 )
 def size(facts: Facts) -> Iterator[Finding]:
-    if not facts.touches_etcd:
-        return
     voters = len(facts.state.voters)
-    if voters == 2:
+    static = any(facts.state.installed(m.host, "etcd").pod for m in facts.state.voters)
+    if voters == 2 and (facts.touches_etcd or (static and facts.touches_nodes)):
         yield finding(
-            "E008", "etcd", "has two members, of which none may stop.", "Add a third member first."
+            "E008",
+            "etcd",
+            "has two members and needs both for quorum. The Kubernetes API is down while either "
+            "member restarts; workloads keep running.",
+            "Announce the downtime, or add a third member first to avoid it.",
+            warn=True,
         )
+    elif not facts.touches_etcd:
+        return
     elif voters == 1:
         yield finding(
             "E009",

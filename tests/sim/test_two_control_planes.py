@@ -1,0 +1,85 @@
+"""Two control planes with stacked etcd: each restart of a member causes announced downtime."""
+
+from __future__ import annotations
+
+import pytest
+from harness import UP, Crash, drive, planned, versions, virtual
+from msgspec.structs import replace
+from test_takeover import Dies, running
+
+from pawl.model.errors import Refused
+from pawl.model.plan import Target
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.world import World
+
+KUBERNETES = replace(UP, etcd="")
+
+
+def two_control_planes() -> SimCluster:
+    return SimCluster(kubeadm=True, elections=None, etcd=2, control_planes=2, workers=2)
+
+
+@pytest.mark.parametrize(
+    ("target", "outages"),
+    [(KUBERNETES, 2), (replace(KUBERNETES, two_step=False), 2), (UP, 4)],
+    ids=["kubernetes", "single-step", "with-etcd"],
+)
+def test_plan_announces_downtime_and_run_completes(target: Target, outages: int) -> None:
+    @virtual
+    async def go() -> None:
+        cluster = two_control_planes()
+        plan = planned(cluster, target)
+        assert plan.api_away == outages
+        assert sum("the API is down" in step.disruption for step in plan.steps) == outages
+        assert "PAWL-E008" in {f.code for f in plan.findings}
+        ended = await drive(cluster, plan)
+        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        assert versions(cluster)["kubelet"] == {"1.37.0"}
+
+    go()
+
+
+@pytest.mark.parametrize(
+    ("target", "component"),
+    [(KUBERNETES, "etcd"), (KUBERNETES, "kubelet"), (UP, "etcd")],
+    ids=["etcd-stopped", "kubelet-stopped", "etcd-upgrade"],
+)
+def test_run_resumes_after_a_crash_without_quorum(target: Target, component: str) -> None:
+    """Without quorum, neither the member list nor the nodes can be read."""
+
+    @virtual
+    async def go() -> None:
+        cluster = two_control_planes()
+        plan = planned(cluster, target)
+        with pytest.raises(Crash):
+            await drive(cluster, plan, hook=Dies("stop", f"cp-2/{component}"))
+        assert not cluster.world.etcd.has_quorum()
+        cluster.world.silent.update({"etcd member list", "nodes"})
+
+        def restore_quorum(world: World) -> None:
+            world.silent.clear()
+
+        cluster.world.on("after", "start", "cp-2/etcd", restore_quorum)
+        ended = await drive(cluster, plan, holder="again")
+        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        assert running(cluster)
+
+    go()
+
+
+@virtual
+async def test_failed_kubelet_is_rolled_back_and_quorum_returns() -> None:
+    cluster = two_control_planes()
+    cluster.world.never_ready.add(("kubelet", "1.37.0"))
+    ended = await drive(cluster, planned(cluster, KUBERNETES))
+    assert (ended.outcome, cluster.world.violations) == ("failed", [])
+    assert running(cluster)
+    assert versions(cluster)["kubelet"] == {"1.36.0"}
+
+
+@virtual
+async def test_plan_is_refused_while_one_of_the_two_members_is_down() -> None:
+    cluster = two_control_planes()
+    cluster.world.power_off("cp-2")
+    with pytest.raises(Refused, match="PAWL-E001"):
+        planned(cluster, KUBERNETES)
