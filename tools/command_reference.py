@@ -63,6 +63,7 @@ pawl completion fish > ~/.config/fish/completions/pawl.fish
 PAGES = {
     "status": "status.md",
     "plan": "plan.md",
+    "waive": "findings.md#waivers",
     "workloads": "workloads.md",
     "approve": "run.md#approvals",
     "run": "run.md",

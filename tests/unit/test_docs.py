@@ -48,6 +48,12 @@ def test_every_variable_that_the_code_reads_is_documented() -> None:
     assert [name for name in sorted(read) if f"`{name}`" not in page] == []
 
 
+@pytest.mark.parametrize("target", ["demo", "test"])
+def test_readme_names_the_two_make_commands(target: str) -> None:
+    assert f"`make {target}`" in (ROOT / "README.md").read_text()
+    assert re.search(rf"(?m)^{target}:", (ROOT / "Makefile").read_text())
+
+
 def test_every_page_can_be_reached_from_the_readme() -> None:
     linked = set(re.findall(r"\]\((docs/[^)#]+)", (ROOT / "README.md").read_text()))
     assert {f"docs/{p.name}" for p in (ROOT / "docs").glob("*.md")} - linked == set()

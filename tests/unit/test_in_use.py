@@ -266,14 +266,6 @@ def test_note_is_not_reported_when_a_check_reports_the_same_cause() -> None:
     assert found(None, notes=(replace(URGENT, verdict="applies", enforced_by="PAWL-U009"),)) == ()
 
 
-def test_nobody_acknowledges_a_note_that_an_unread_host_might_rule_out() -> None:
-    """The plan is refused anyway until that host is read."""
-    silent = replace(cluster(), unread=(Unread(source="host cp-1", why="timed out"),))
-    assert [f.code for f in found(None, lambda: silent, notes=(URGENT,))] == ["PAWL-H001"]
-    applies = found(None, lambda: silent, notes=(replace(URGENT, verdict="applies"),))
-    assert {f.code for f in applies} == {"PAWL-H001", "PAWL-K001"}
-
-
 def test_what_could_not_be_found_out_is_told() -> None:
     (unread,) = found(None, notes_unread=("The notes of 1.37.3 were not read.",))
     assert (unread.code, unread.severity) == ("PAWL-K002", B)

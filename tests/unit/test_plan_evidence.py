@@ -242,10 +242,9 @@ def test_a_host_that_was_not_read_makes_it_incomplete(tmp_path: Path) -> None:
     with pytest.raises(Refused) as caught:
         planned(session)
     codes = {r.split(" ", 1)[0] for r in caught.value.reasons}
-    # The notes that would have been ruled out by its files wait for a person now.
-    assert codes == {"PAWL-U012", "PAWL-K001"}
+    assert codes == {"PAWL-U012"}, "the release notes are decided once the host can be read"
     assert refusal_code(Refused(["PAWL-U012 x", "PAWL-H001 y"])) == 3
-    assert refusal_code(caught.value) == 2
+    assert refusal_code(caught.value) == 3
 
 
 def test_an_acknowledgement_lets_the_plan_through_and_is_in_it(tmp_path: Path) -> None:
@@ -378,7 +377,8 @@ def test_an_addon_that_breaks_at_a_hop_refuses_with_the_release_to_move_to(tmp_p
     assert reason == (
         "PAWL-A001 Deployment apps/thing: hop 1.36 to 1.37: thing 1 does not work there; it goes "
         "with 1.30 to 1.36; 2 goes with 1.35 to 1.37 (its notes, 2026-11-01). Move it to 2 before "
-        "the hop 1.36 to 1.37."
+        "the hop 1.36 to 1.37. To accept the risk instead, run "
+        "`pawl waive PAWL-A001 'Deployment apps/thing' --reason TEXT`."
     )
     assert refusal_code(caught.value) == 2
     moved = planned(with_rows(tmp_path, runs("example/thing:2.0.1")))

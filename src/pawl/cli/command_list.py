@@ -8,6 +8,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     # group, name, module and function, one line of help
     ("Upgrade", "status", "status:status", "Show what runs now, read live from every component."),
     ("Upgrade", "plan", "plan:plan", "Compute a plan: steps, reasons, risks, ways back."),
+    ("Upgrade", "waive", "waive:waive", "Accept a blocker, with an owner and a reason."),
     ("Upgrade", "workloads", "workloads:workloads", "Show how each pod leaves its node, and when."),
     ("Upgrade", "approve", "run:approve", "Approve a plan or a point of no return, by digest."),
     ("Upgrade", "run", "run:run", "Run an approved plan, or go on with an unfinished run."),

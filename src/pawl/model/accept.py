@@ -9,6 +9,8 @@ one of `GUARDS`.
 from __future__ import annotations
 
 import fnmatch
+import re
+import shlex
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
@@ -20,6 +22,7 @@ from pawl.model.findings import Finding, Severity
 
 GUARDS = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
 WAIVABLE_GUARDS = (
+    "PAWL-H019",
     "PAWL-C010",
     "PAWL-W003",
     "PAWL-W105",
@@ -30,6 +33,23 @@ WAIVABLE_GUARDS = (
 """What a binary says of flags is knowledge, not a guard: the binary may be another build. Whether a
 workload may stay degraded, and what may be lost with a pod, its owner says in this way."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
+RELEASE_NOTE = "PAWL-K001"
+
+
+def is_waivable(code: str) -> bool:
+    """Return whether an operator may accept a finding with this code instead of fixing it."""
+    return code != RELEASE_NOTE and (code in WAIVABLE_GUARDS or not code.startswith(GUARDS))
+
+
+def refusal(blocker: Finding) -> str:
+    """Return the text of a blocker, followed by the command that waives it if it can be waived."""
+    text = blocker.sentence()
+    if not is_waivable(blocker.code) or "pawl waive" in blocker.remedy:
+        return text
+    # The subject comes from the cluster. It must be neither a wildcard, an option nor shell syntax.
+    pattern = re.sub(r"[*?[]|^-", r"[\g<0>]", blocker.subject)
+    command = f"pawl waive {blocker.code} {shlex.quote(pattern)} --reason TEXT"
+    return f"{text} To accept the risk instead, run `{command}`."
 
 
 class Accepted(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, order=True):
@@ -111,10 +131,11 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
     def wrong(waiver: Waiver) -> str:
         if waiver.code not in known:
             return f"there is no finding {waiver.code}"
-        if waiver.code.startswith(GUARDS) and waiver.code not in WAIVABLE_GUARDS:
+        if waiver.code == RELEASE_NOTE:
+            command = "pawl changelog FROM TO --ack ID --by NAME"
+            return f"a release note is acknowledged (`{command}`), not waived"
+        if not is_waivable(waiver.code):
             return f"{waiver.code} guards the run itself and cannot be waived: fix its cause"
-        if waiver.code == "PAWL-K001":
-            return "a release note is acknowledged (pawl changelog --ack ID --by NAME), not waived"
         return ""
 
     return entries(data, where, Waiver, "code", wrong)

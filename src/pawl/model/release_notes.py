@@ -31,6 +31,11 @@ class Item(msgspec.Struct, frozen=True, kw_only=True):
     also: tuple[str, ...] = ()
 
     @property
+    def subject(self) -> str:
+        """Return the name under which findings refer to this note."""
+        return f"release note {self.id} ({self.version})"
+
+    @property
     def title(self) -> str:
         """Return the start of the note on one line, without its "ACTION REQUIRED" marker."""
         text = " ".join(_MARKER.sub("", self.text).split())

@@ -42,6 +42,7 @@ from pawl.planning.ways_back.ways import with_exits
 from pawl.rules import checks, skew
 from pawl.rules.experience import Experience
 from pawl.rules.plan_evidence import PlanEvidence
+from pawl.rules.root_causes import root_causes
 from pawl.rules.versions import running, version_of
 
 
@@ -96,7 +97,10 @@ def plan(
     _steps(draft)
     over = [f.sentence() for f in findings if f.code == accept.EXPIRED] if blockers else []
     reasons = (
-        [f.sentence() for f in blockers]
+        [
+            accept.refusal(f)
+            for f in root_causes(blockers, state, evidence.notes if evidence else ())
+        ]
         + over
         + [p for p in draft.problems if not _said_already(p, blockers)]
     )

@@ -34,6 +34,7 @@ from pawl.ports.observer import Part
 from pawl.rules import checks, gate_condition, interrupted, invariants, skew
 from pawl.rules.checks import hosts
 from pawl.rules.drift import names
+from pawl.rules.root_causes import root_causes
 from pawl.rules.run_view import RunView
 from pawl.steps import etcd_health, programs
 from pawl.steps.backup import renewed
@@ -121,7 +122,7 @@ async def _forbidding(ctx: Context) -> tuple[list[str], bool, str]:
     forbid = _forbids(ctx.plan, findings)
     ended = accept.ended(ctx.plan.waivers, iso_date(ctx.tools.clock.now()))
     mends = not ended and {f.code for f in forbid} <= MENDS
-    reasons = [f.sentence() for f in forbid]
+    reasons = [f.sentence() for f in root_causes(forbid, state)]
     reasons += [
         f"{x.workload} needs more temporary changes now ({x.what}) than the plan asks for: "
         "make a new plan."

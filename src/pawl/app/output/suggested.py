@@ -17,7 +17,7 @@ TAKE = {
         "abort", "approve", "artifact fetch", "changelog", "config check",
         "inventory", "pause", "plan", "probe start", "probe status", "probe stop", "report",
         "resume", "rollback", "run", "runs", "scan", "status", "terraform check", "verify",
-        "verify gates", "verify pack", "versions", "watch", "watch-upgrade", "workloads",
+        "verify gates", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
     ),
     "--fleet": (
         "fleet approve", "fleet plan", "fleet run", "fleet status", "fleet work", "resume", "run",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 import time
 from pathlib import Path
@@ -47,6 +48,7 @@ def shown(plan: Plan, output: Output) -> str:
 def refusal_code(refused: Refused) -> int:
     """Return exit code 2, or 3 if the only reason is that something could not be read."""
     codes = {reason.split(" ", 1)[0] for reason in refused.reasons} - {accept.EXPIRED}
+    codes.update(re.findall(r"\((PAWL-\w+)\)[;.]", " ".join(refused.reasons)))  # merged symptoms
     return exit_codes.INCOMPLETE if codes <= NOT_READ else exit_codes.REFUSED
 
 

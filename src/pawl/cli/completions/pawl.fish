@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
-    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report resume revert rollback run runs scan schema serve ssh start status stop stored terraform up verify versions watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
+    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report resume revert rollback run runs scan schema serve ssh start status stop stored terraform up verify versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
+    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -87,6 +87,7 @@ complete -c pawl -n __fish_use_subcommand -a 'artifact' -d 'Fetch and keep the b
 complete -c pawl -n __fish_use_subcommand -a 'completion' -d 'Print the completion script of SHELL.'
 complete -c pawl -n __fish_use_subcommand -a 'status' -d 'Show what runs now, read live from every component at its own address.'
 complete -c pawl -n __fish_use_subcommand -a 'plan' -d 'Compute a plan: every step with its reason, risk, time, and the way back that i…'
+complete -c pawl -n __fish_use_subcommand -a 'waive' -d 'Accept a blocker, so that it no longer prevents a plan.'
 complete -c pawl -n __fish_use_subcommand -a 'workloads' -d 'Show how each pod will leave the old nodes, and what is in the way.'
 complete -c pawl -n __fish_use_subcommand -a 'approve' -d 'Approve a plan, or a point of no return in it, by the plan'\''s digest.'
 complete -c pawl -n __fish_use_subcommand -a 'run' -d 'Run an approved plan, or go on with a run that was stopped or killed.'
@@ -876,6 +877,18 @@ complete -c pawl -n '__fish_pawl_using_command versions' -l refresh -d 'Ask the 
 complete -c pawl -n '__fish_pawl_using_command versions' -l corrections -r -F -d 'Your own rows for the tables; repeatable.'
 complete -c pawl -n '__fish_pawl_using_command versions' -l output -x -a 'text json yaml ics' -d 'How to print it.'
 complete -c pawl -n '__fish_pawl_using_command versions' -s o -x -a 'text json yaml ics' -d 'How to print it.'
+
+# Options for: waive
+complete -c pawl -n '__fish_pawl_using_command waive' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command waive' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command waive' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command waive' -l reason -r -d 'Why the risk is acceptable; shown in the plan.'
+complete -c pawl -n '__fish_pawl_using_command waive' -l by -r -d 'The owner of the waiver; default: the current user.'
+complete -c pawl -n '__fish_pawl_using_command waive' -l expires -r -d 'The last valid day (UTC); default: 30 days from now.'
+complete -c pawl -n '__fish_pawl_using_command waive' -l output -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command waive' -s o -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command waive' -l config -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command waive' -s c -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
 
 # Options for: watch
 complete -c pawl -n '__fish_pawl_using_command watch' -l help -d 'Display this message and exit.'

@@ -30,6 +30,7 @@ _cyclopts_pawl() {
         'completion:Print the completion script of SHELL.'
         'status:Show what runs now, read live from every component at its own address.'
         'plan:Compute a plan\: every step with its reason, risk, time, and the way back that i…'
+        'waive:Accept a blocker, so that it no longer prevents a plan.'
         'workloads:Show how each pod will leave the old nodes, and what is in the way.'
         'approve:Approve a plan, or a point of no return in it, by the plan'\''s digest.'
         'run:Run an approved plan, or go on with a run that was stopped or killed.'
@@ -1236,6 +1237,34 @@ _cyclopts_pawl() {
             '*--out[Also write the plan'\''s JSON here.]:out:_files' \
             "*--output[How to print it.]:output:(text table json yaml)" \
             "*-o[How to print it.]:o:(text table json yaml)" \
+            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
+            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        waive)
+          case ${words[CURRENT]} in
+            --output=*)
+              compset -P '--output='
+              compadd -- 'table' 'json' 'yaml'
+              return
+              ;;
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '1:The finding code, such as PAWL-W105.' \
+            '2:The subject that the finding names; shell wildcards are allowed.' \
+            '*--reason[Why the risk is acceptable; shown in the plan.]:reason' \
+            '*--by[The owner of the waiver; default\: the current user.]:by' \
+            '*--expires[The last valid day (UTC); default\: 30 days from now.]:expires' \
+            "*--output[How to print it.]:output:(table json yaml)" \
+            "*-o[How to print it.]:o:(table json yaml)" \
             '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
             '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \

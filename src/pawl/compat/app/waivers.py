@@ -10,6 +10,7 @@ from pawl.compat.lint import waive
 from pawl.compat.scan.rules import CODES as SCAN_CODES
 from pawl.compat.scan.rules import RULES
 from pawl.model import accept
+from pawl.model.errors import ConfigError
 from pawl.moves.obstacles import CODES as OBSTACLES
 from pawl.rules.checks import CODES
 
@@ -26,17 +27,42 @@ class Accepted(NamedTuple):
         return tuple(w for w in self.by_code if w.code in judge.CODES)
 
 
+def known_codes() -> set[str]:
+    """Return every finding code that a plan can contain."""
+    return {*CODES, *SCAN_CODES.values(), *judge.CODES, *(f"PAWL-{code}" for code in OBSTACLES)}
+
+
 def load(path: Path) -> Accepted:
     """Return the waivers in a file; raise ConfigError with all its mistakes."""
     from pawl.adapters.yaml_file import read
 
     data = read(path)
-    moves = {f"PAWL-{code}" for code in OBSTACLES}
-    codes = {*CODES, *SCAN_CODES.values(), *judge.CODES, *moves}
     by_rule = waive.decode(data, str(path), RULES)
-    return Accepted(accept.decode(data, str(path), codes), by_rule)
+    return Accepted(accept.decode(data, str(path), known_codes()), by_rule)
 
 
 def load_if_there(path: Path) -> Accepted:
     """None at all when the file is not there."""
     return load(path) if path.is_file() else Accepted()
+
+
+def add(path: Path, waiver: accept.Waiver, today: str) -> None:
+    """Add a waiver to a file, unless the file already contains it. `today` is an ISO date in UTC.
+
+    Raises:
+        ConfigError: The waiver or the existing file is invalid. The file is unchanged.
+    """
+    from pawl.adapters.yaml_append import append_entry
+
+    entry = {
+        name: getattr(waiver, name) for name in ("code", "subject", "owner", "expires", "reason")
+    }
+    try:
+        accept.decode([entry], str(path), known_codes())
+    except ConfigError as error:
+        problems = [problem.removeprefix("waiver 1: ") for problem in error.problems]
+        raise ConfigError("pawl waive", problems) from error
+    if waiver.expires < today:
+        raise ConfigError("pawl waive", [f"--expires {waiver.expires} is in the past"])
+    if waiver not in load_if_there(path).by_code:
+        append_entry(path, "waivers", entry)

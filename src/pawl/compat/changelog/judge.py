@@ -224,15 +224,14 @@ def findings(notes: Iterable[Judged]) -> Iterator[Finding]:
     """
     for note in notes:
         item, minor = note.item, Minor.parse(note.item.version)
-        subject = f"release note {item.id} ({item.version})"
         command = f"pawl changelog {minor.major}.{minor.minor - 1} {minor}"
         if note.warns:
             remedy = f"This note concerns {note.advisory}. `{command}` prints the full text."
-            yield finding("K006", subject, item.title, remedy, warn=True, minor=str(minor))
+            yield finding("K006", item.subject, item.title, remedy, warn=True, minor=str(minor))
         elif note.blocks and not note.enforced_by:
             yield finding(
                 "K001",
-                subject,
+                item.subject,
                 f"{item.title} [{note.verdict}: {'; '.join(note.evidence)}]",
                 f"Read the note with `{command}`, act on it, and then run "
                 f"`{command} --ack {item.id} --by NAME --note TEXT`.",

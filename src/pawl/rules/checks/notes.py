@@ -8,20 +8,14 @@ from pawl.compat.changelog.judge import findings as note_findings
 from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, finding
 from pawl.model.version import Minor
-from pawl.rules import interrupted
 from pawl.rules.checks.facts import Facts, check
 from pawl.rules.plan_evidence import PlanEvidence
 
 
 @check(K001="an urgent release note needs an acknowledgement", K006="a release note is an advisory")
 def release_notes(facts: Facts) -> Iterator[Finding]:
-    """Find urgent notes that nobody has dealt with. While a source that was not read refuses the
-    plan anyway, those that facts might rule out are left for the next one."""
-    if facts.evidence is None:
-        return
-    read = not interrupted.unexplained(facts.state, facts.target)
-    notes = facts.evidence.notes
-    yield from note_findings(j for j in notes if read or j.verdict == "applies")
+    """Report the urgent release notes that need an acknowledgement, and the advisories."""
+    yield from note_findings(facts.evidence.notes if facts.evidence else ())
 
 
 @check(K002="release notes on the way were not read")

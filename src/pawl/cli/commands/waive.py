@@ -1,0 +1,67 @@
+"""`pawl waive`: accept a blocker by adding an entry to the waiver file."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+from cyclopts import Parameter
+
+from pawl.cli.options import ConfigFile, Output
+from pawl.cli.tabular import document
+from pawl.cli.who import who
+from pawl.model.accept import Waiver
+from pawl.model.dates import iso_date
+
+DEFAULT_DAYS = 30
+"""Long enough to plan, approve and finish one upgrade; too short to cover the next one."""
+
+
+def waive(
+    code: Annotated[str, Parameter(help="The finding code, such as PAWL-W105.")],
+    subject: Annotated[
+        str, Parameter(help="The subject that the finding names; shell wildcards are allowed.")
+    ] = "*",
+    /,
+    *,
+    reason: Annotated[str, Parameter(help="Why the risk is acceptable; shown in the plan.")],
+    by: Annotated[str, Parameter(help="The owner of the waiver; default: the current user.")] = "",
+    expires: Annotated[
+        str, Parameter(help=f"The last valid day (UTC); default: {DEFAULT_DAYS} days from now.")
+    ] = "",
+    output: Output = "table",
+    config: ConfigFile = None,
+) -> int:
+    """Accept a blocker, so that it no longer prevents a plan.
+
+    The waiver is added to the waiver file (findings.waivers in pawl.yaml). The finding stays in the
+    plan with its owner and reason, so the approver sees it. Findings that protect the upgrade
+    itself, such as etcd quorum, cannot be waived. This command does not contact the cluster.
+
+    For example:
+
+        pawl waive PAWL-W105 'pod default/debug' --reason 'no longer needed'
+        pawl waive U003 'kubelet on w-*' --reason 'rebuilt' --expires 2030-01-31
+    """
+    from pawl.adapters.config import find_config, load_config
+    from pawl.compat.app import waivers
+
+    now = time.time()
+    path = Path(load_config(find_config(config), offline=True).findings.waivers)
+    waiver = Waiver(
+        code="PAWL-" + code.upper().removeprefix("PAWL-"),
+        subject=subject,
+        owner=by or who(),
+        expires=expires or iso_date(now + DEFAULT_DAYS * 86_400),
+        reason=reason,
+    )
+    waivers.add(path, waiver, iso_date(now))
+    if output == "table":
+        scope = "every subject" if subject == "*" else subject
+        print(f"Waived {waiver.code} for {scope} until {waiver.expires} in {path}.")
+        print("Run `pawl plan` again to apply the waiver.")
+    else:
+        print(document({"file": str(path), **msgspec.to_builtins(waiver)}, output).rstrip())
+    return 0

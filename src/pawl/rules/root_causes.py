@@ -1,0 +1,77 @@
+"""Reduce the blockers of a refusal to one per cause.
+
+Preflight checks are independent, so one fault often triggers several of them: a powered-off worker
+is unreachable, unreadable and not Ready. The operator has one thing to fix and gets one finding.
+Apply this after waivers, so that a waived cause never hides a blocker.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from pawl.model.facts.cluster import ClusterState
+from pawl.model.findings import Finding
+from pawl.model.release_notes import Judged
+
+UNREACHABLE, UNREAD, UNREAD_CONFIGURATION = "PAWL-H002", "PAWL-H001", "PAWL-U012"
+OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", "N001")))
+"""Findings that report an outage on one machine. An earlier one can cause any later one."""
+REJECTED_SETTINGS = {f"PAWL-{c}" for c in ("U001", "U002", "U003", "U004", "U005", "U011", "E012")}
+"""Findings from the release data that the target binary also reports, as PAWL-C010."""
+
+
+def root_causes(
+    blockers: Iterable[Finding], state: ClusterState, notes: Iterable[Judged] = ()
+) -> list[Finding]:
+    """Return the blockers in their order, with symptoms merged into the finding for their cause.
+
+    Args:
+        blockers: Findings that refuse a plan or a run.
+        state: The cluster state, which maps nodes and etcd members to hosts.
+        notes: The release notes on which the PAWL-K001 findings are based.
+    """
+    remaining = _without_undecided_notes(list(blockers), notes)
+    rejected = {(f.subject, f.where) for f in remaining if f.code in REJECTED_SETTINGS}
+    remaining = [
+        f for f in remaining if f.code != "PAWL-C010" or (f.subject, f.where) not in rejected
+    ]
+    hosts = {n.name: n.host or n.name for n in state.nodes}
+    hosts |= {m.name: m.host for m in state.members} | {h.name: h.name for h in state.hosts}
+    by_host: dict[str, list[Finding]] = {}
+    for found in remaining:
+        if host := hosts.get(found.subject.rpartition(" ")[2]):
+            by_host.setdefault(host, []).append(found)
+    merged: dict[Finding, Finding | None] = {}
+    for findings in by_host.values():
+        merged |= _merge_outage(findings)
+    return [kept for found in remaining if (kept := merged.get(found, found))]
+
+
+def _without_undecided_notes(blockers: list[Finding], notes: Iterable[Judged]) -> list[Finding]:
+    """Drop the release notes that could be ruled out if the unread sources were readable."""
+    if not {f.code for f in blockers} & {UNREACHABLE, UNREAD, UNREAD_CONFIGURATION}:
+        return blockers
+    undecided = {note.item.subject for note in notes if note.verdict != "applies"}
+    return [f for f in blockers if f.code != "PAWL-K001" or f.subject not in undecided]
+
+
+def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:
+    """Map the cause of one machine's outage to its merged finding, and each symptom to None."""
+    outages = sorted(
+        (f for f in findings if f.code in OUTAGES), key=lambda f: OUTAGES.index(f.code)
+    )
+    if not outages:
+        return {}
+    cause, *symptoms = outages
+    errors = [f for f in findings if f.code == UNREAD]
+    if cause.code == UNREACHABLE:
+        errors += [f for f in findings if f.code == UNREAD_CONFIGURATION]
+    # Read errors repeat each other. The one about the same subject explains the cause best.
+    quoted = sorted(errors, key=lambda f: f.subject != cause.subject)[:1]
+    details = "; ".join(
+        f"{f.subject} {f.message.rstrip('.')} ({f.code})" for f in (*quoted, *symptoms)
+    )
+    message = f"{cause.message} On the same machine: {details}." if details else cause.message
+    return {**dict.fromkeys((*errors, *symptoms)), cause: replace(cause, message=message)}

@@ -1,0 +1,117 @@
+"""Every command and setting that a message names exists.
+
+The messages are collected from the source, so remedies that no other test triggers are covered too.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+import shlex
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+import pytest
+from cyclopts import CoercionError, CycloptsError, MissingArgumentError
+
+from pawl.cli.application import app
+from pawl.cli.command_list import COMMANDS
+from pawl.model import accept
+from pawl.model.settings.config import Config
+
+SOURCE = Path(__file__).parents[2] / "src" / "pawl"
+VALUE = "\N{OBJECT REPLACEMENT CHARACTER}"
+"""Replaces each interpolated expression of an f-string."""
+NAMES = "|".join(name for _, name, _, _ in COMMANDS)
+QUOTED = re.compile(r"`pawl ([a-z][^`]*)`")
+UNQUOTED = re.compile(rf"(?<!`)\bpawl ((?:{NAMES})(?: [^\s,;()`]+){{0,3}}?(?: --[a-z][\w-]*)+)")
+SETTING = re.compile(r"(?<![\w./-])(?:policy|load_balancer|layout|probes)(?:\.[a-z_]+)+")
+
+
+def text_of(node: ast.AST) -> str | None:
+    if isinstance(node, ast.JoinedStr):
+        return "".join(text_of(part) or VALUE for part in node.values)
+    return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else None
+
+
+def strings(node: ast.AST) -> Iterator[tuple[int, str]]:
+    """Yield the line and text of each string, except for docstrings."""
+    if (text := text_of(node)) is not None:
+        yield getattr(node, "lineno", 0), text
+    elif not (isinstance(node, ast.Expr) and text_of(node.value)):
+        for child in ast.iter_child_nodes(node):
+            yield from strings(child)
+
+
+TREES = {path.relative_to(SOURCE): ast.parse(path.read_text()) for path in SOURCE.rglob("*.py")}
+MESSAGES = [(f"{path}:{n}", text) for path, tree in TREES.items() for n, text in strings(tree)]
+
+
+def commands(text: str) -> list[str]:
+    return [*QUOTED.findall(text), *UNQUOTED.findall(text)]
+
+
+def parse_error(command: str) -> str | None:
+    """Return why the real parser rejects a command. Placeholders may replace or omit values."""
+    words = shlex.split(re.split(r" [|>&] ", command)[0].replace("…", ""))
+    known = [word for word in words if not re.fullmatch(rf"-+(\w+-)?{VALUE}", word)]
+    for candidate in (known, [word for word in known if word != VALUE]):
+        try:
+            with suppress(MissingArgumentError):
+                app.parse_args(candidate, exit_on_error=False, print_error=False)
+            return None
+        except CycloptsError as error:
+            if isinstance(error, CoercionError) and re.search(rf"{VALUE}|\b[A-Z]+\b", command):
+                return None
+            message = str(error)
+    return message
+
+
+def test_every_command_in_a_message_is_accepted_by_the_parser() -> None:
+    named = {command: place for place, text in MESSAGES for command in commands(text)}
+    assert len(named) > 60
+    errors = {f"{place}: pawl {c}": e for c, place in named.items() if (e := parse_error(c))}
+    assert errors == {}
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "Run `pawl consent pod/a`.",
+        "Run `pawl plan --force`.",
+        "Run `pawl artifact download etcd`.",
+        "Then: pawl approve 4f2a --no-such-option.",
+    ],
+)
+def test_command_that_does_not_exist_is_detected(message: str) -> None:
+    (command,) = commands(message)
+    assert parse_error(command)
+
+
+def test_every_setting_in_a_message_exists() -> None:
+    def paths(kind: msgspec.inspect.Type, prefix: str) -> Iterator[str]:
+        for option in getattr(kind, "types", (kind,)):
+            for field in getattr(option, "fields", ()):
+                yield prefix + field.encode_name
+                yield from paths(field.type, f"{prefix}{field.encode_name}.")
+
+    settings = set(paths(msgspec.inspect.type_info(Config), ""))
+    named = {s: place for place, text in MESSAGES if " " in text for s in SETTING.findall(text)}
+    assert len(named) > 20
+    assert {s: place for s, place in named.items() if s not in settings} == {}
+
+
+def test_remedy_offers_a_waiver_only_for_findings_that_can_be_waived() -> None:
+    offers = set()
+    for tree in TREES.values():
+        for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
+            texts = [
+                text_of(value) or "" for value in (*call.args, *(k.value for k in call.keywords))
+            ]
+            codes = [text for text in texts if re.fullmatch(r"[A-Z]\d{3}", text)]
+            if any(re.search(r"\bwaive", text, re.I) for text in texts):
+                offers.update(f"PAWL-{code}" for code in codes)
+    assert offers
+    assert [code for code in sorted(offers) if not accept.is_waivable(code)] == []

@@ -1,0 +1,91 @@
+"""A refusal lists one finding per cause."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from pawl.cli.commands.plan import refusal_code
+from pawl.compat.inuse.facts import HostUse
+from pawl.model.accept import Waiver
+from pawl.model.errors import Refused
+from pawl.model.facts.cluster import ClusterState, Unread
+from pawl.model.findings import finding
+from pawl.model.plan import Target
+from pawl.model.release_notes import Item, Judged
+from pawl.planning.planner import plan
+from pawl.rules.plan_evidence import PlanEvidence
+from pawl.rules.root_causes import root_causes
+from support_clusters import cluster, config
+
+TARGET = Target(kubernetes="1.37.0")
+
+
+def powered_off(*names: str) -> ClusterState:
+    """Return a cluster in which these workers are down."""
+    state = cluster()
+    return replace(
+        state,
+        hosts=tuple(replace(h, reachable=h.name not in names) for h in state.hosts),
+        nodes=tuple(replace(n, ready=n.name not in names) for n in state.nodes),
+        unread=tuple(Unread(source=f"host {name}", why="connection timed out") for name in names),
+    )
+
+
+def refusal(state: ClusterState, **options: object) -> Refused:
+    with pytest.raises(Refused) as caught:
+        plan(state, TARGET, config(state), **options)  # type: ignore[arg-type]
+    return caught.value
+
+
+def test_powered_off_worker_is_one_finding_that_names_its_symptoms() -> None:
+    refused = refusal(powered_off("worker-1"))
+    (reason,) = refused.reasons
+    assert reason.startswith("PAWL-H002 host worker-1")
+    assert "connection timed out" in reason
+    assert "node worker-1 is not Ready (PAWL-N001)" in reason
+    assert refusal_code(refused) == 2
+
+
+def test_each_failed_machine_is_its_own_cause() -> None:
+    state = powered_off("worker-1")
+    nodes = tuple(replace(n, ready=False) for n in state.nodes[:2])
+    reasons = refusal(replace(state, nodes=(*nodes, *state.nodes[2:]))).reasons
+    assert [r.partition(":")[0] for r in reasons] == [
+        "PAWL-H002 host worker-1",
+        "PAWL-N001 node worker-2",
+    ]
+
+
+def test_unrelated_blocker_on_an_unreachable_machine_is_kept() -> None:
+    blockers = [
+        finding("H002", "host worker-1", "is unreachable.", ""),
+        finding("U008", "containerd 1.5 on worker-1", "is too old.", ""),
+    ]
+    assert root_causes(blockers, cluster()) == blockers
+
+
+def test_removed_flag_is_not_repeated_by_the_target_binary() -> None:
+    removed = finding("U003", "kubelet on worker-1", "", "", where="worker-1:/kubelet.env:1")
+    same = finding("C010", "kubelet on worker-1", "", "", where="worker-1:/kubelet.env:1")
+    other = replace(same, where="worker-1:/config.yaml:7")
+    assert root_causes([same, other, removed], cluster()) == [other, removed]
+
+
+@pytest.mark.parametrize(
+    ("verdict", "waived", "codes"),
+    [
+        ("needs a person", False, ["PAWL-U012"]),
+        ("applies", False, ["PAWL-K001", "PAWL-U012"]),
+        ("needs a person", True, ["PAWL-K001"]),
+    ],
+)
+def test_undecided_note_is_deferred_only_while_an_unread_source_refuses(
+    verdict: str, waived: bool, codes: list[str]
+) -> None:
+    item = Item(id="1-a", version="1.37.0", section="Urgent", category="urgent", text="Act.")
+    use = HostUse(host="cp-1", unread=(Unread(source="/etc/x.yaml", why="permission denied"),))
+    evidence = PlanEvidence(uses=(use,), notes=(Judged(item=item, verdict=verdict),))  # type: ignore[arg-type]
+    waiver = Waiver(code="PAWL-U012", owner="ada", expires="2099-01-01", reason="not used")
+    refused = refusal(cluster(), evidence=evidence, waivers=[waiver] * waived)
+    assert [reason.split()[0] for reason in refused.reasons] == codes
