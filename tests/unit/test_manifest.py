@@ -166,3 +166,77 @@ def test_a_flag_that_is_renamed_keeps_its_place() -> None:
     assert changed.text == API_SERVER.replace("--advertise-address", "--address").replace(
         "=A,B\n", "=A,B\n    - --new\n"
     )
+
+
+def pod(container: str, head: str = "") -> str:
+    image = "" if "    image:" in container else "    image: r.example/etcd:3.6.8-0\n"
+    return f"{head}kind: Pod\nspec:\n  containers:\n  - name: etcd\n{image}{container}"
+
+
+BLOCK = "    command:\n    - etcd\n    - --a=1\n"
+EDITABLE = {
+    "args": pod("    command: [etcd]\n    args:\n    - --a=1\n"),
+    "args without a command": pod("    args: [--a=1]\n"),
+    "empty args": pod(f"{BLOCK}    args: []\n"),
+    "byte order mark": pod(BLOCK, head="\ufeff"),
+    "CRLF": pod(BLOCK).replace("\n", "\r\n"),
+    "no final line break": pod(BLOCK).rstrip(),
+    "duplicate command": pod(BLOCK.replace("=1", "=0") + BLOCK),
+    "duplicate image": pod(f"    image: r/e:3.5.0\n{BLOCK}    image: r.example/etcd:3.6.8-0\n"),
+    "folded flag": pod(BLOCK.replace("--a", ">-\n      --a") + "    workingDir: /x\n"),
+    "separate value": pod(BLOCK.replace("=1", "\n    - '1'")),
+    "wrapper": pod(BLOCK.replace("- etcd", "- /go-runner\n    - --also-stdout\n    - /bin/etcd")),
+    "comment in a flow list": pod("    command: [etcd, # keep\n      --a=1]\n"),
+}
+
+
+@pytest.mark.parametrize("form", EDITABLE)
+def test_edits_change_only_the_image_and_flags(form: str) -> None:
+    before = Manifest(EDITABLE[form], "etcd")
+    assert (before.flags, before.rewrite_blocker()) == (("--a=1",), None)
+    after = before.with_version("3.7.0").with_flags(("--a=1", "--b=2"))
+    expected = yaml.safe_load(before.text)
+    (container,) = expected["spec"]["containers"]
+    container["image"] = "r.example/etcd:3.7.0-0"
+    (container.get("args") or container["command"]).append("--b=2")
+    assert yaml.safe_load(after.text) == expected
+    assert after.text.count("# keep") == before.text.count("# keep")
+    assert after.with_flags(("--a=3",)).flags == ("--a=3",)
+
+
+def test_flag_in_args_is_changed_in_place() -> None:
+    before = Manifest(pod(f"{BLOCK}    args:\n    - --b=1\n"), "etcd")
+    assert before.with_flags(("--a=1", "--b=2")).text == before.text.replace("--b=1", "--b=2")
+
+
+def test_only_flag_in_args_can_be_removed() -> None:
+    before = Manifest(pod(f"{BLOCK}    args:\n    - --emulated-version=1.36\n"), "etcd")
+    assert before.rewrite_blocker() is None
+    assert before.with_flags(("--a=1",)).flags == ("--a=1",)
+
+
+def test_document_separator_at_the_end_is_preserved() -> None:
+    before = Manifest(pod(f"{BLOCK}---\n"), "etcd")
+    assert before.with_flags(("--a=2",)).text == before.text.replace("--a=1", "--a=2")
+
+
+def test_negative_number_is_a_flag_value() -> None:
+    assert Manifest(pod(BLOCK.replace("=1", "\n    - '-1'")), "etcd").flags == ("--a=-1",)
+
+
+@pytest.mark.parametrize(
+    ("container", "reason"),
+    [
+        ("    command: [/bin/sh, -c, 'exec etcd --a=1']\n", "a shell starts"),
+        (BLOCK.replace(":", ": &c") + "  - {name: x, image: y, command: *c}\n", "its flags"),
+        (f"    image: &i r/e:3.6.8\n{BLOCK}  initContainers: [{{image: *i}}]\n", "its image"),
+        (f"{BLOCK}    <<: {{args: [--b=1]}}\n", "merge key"),
+        (f"{BLOCK}    env: &e [*e]\n", "too large"),
+    ],
+)
+def test_edit_with_side_effects_is_rejected(container: str, reason: str) -> None:
+    manifest = Manifest(pod(container), "etcd")
+    assert manifest.flags == ("--a=1",)
+    assert reason in (manifest.rewrite_blocker() or "")
+    with pytest.raises(StepFailed, match=reason):
+        manifest.with_version("3.7.0").with_flags(("--a=1", "--b=2"))

@@ -11,6 +11,8 @@ import shlex
 from collections.abc import Iterable
 
 EMULATED_VERSION = "--emulated-version"
+_FLAG = re.compile(r"-+[^-\d]")
+"""Matches a flag, but not a negative number or a lone dash, which are values."""
 _PLAIN = re.compile(r"[^\s\"'\\$`]+")
 
 
@@ -18,7 +20,7 @@ def normal(arguments: Iterable[str]) -> tuple[str, ...]:
     """Rewrite `--a b` and `-a b` as `--a=b`; return all arguments, others unchanged."""
     result: list[str] = []
     for argument in arguments:
-        if argument.startswith("-") and argument.strip("-"):
+        if _FLAG.match(argument):
             result.append("--" + argument.lstrip("-"))
         elif result and result[-1].startswith("--") and "=" not in result[-1]:
             result[-1] = f"{result[-1]}={argument}"
