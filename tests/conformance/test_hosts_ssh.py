@@ -96,6 +96,17 @@ async def test_the_fence_keeps_the_highest_epoch(hosts: SshHosts, layout: Layout
         await hosts.claim("h1", 6)
 
 
+async def test_host_records_the_status_of_each_plan(hosts: SshHosts) -> None:
+    one, other = "a" * 64, "b" * 64
+    assert await hosts.plan_status("h1", one) is None
+    await hosts.record_plan("h1", one, "running", 3)
+    assert [await hosts.plan_status("h1", digest) for digest in (one, other)] == ["running", None]
+    with pytest.raises(Fenced):
+        await hosts.record_plan("h1", one, "ended", 2)
+    await hosts.record_plan("h1", one, "ended", 3)
+    assert await hosts.plan_status("h1", one) == "ended"
+
+
 @pytest.mark.parametrize("held", ["3000000000", "99999999999999999999999", "", "7x"])
 async def test_an_epoch_that_no_operator_has_had_is_told(
     hosts: SshHosts, layout: LayoutConfig, held: str

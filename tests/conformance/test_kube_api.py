@@ -24,7 +24,7 @@ from pawl.adapters.kube.objects import Anything, LeaseObject
 from pawl.adapters.kube.temporary_changes import ApiTemporaryChanges
 from pawl.engine.election import Election, Held
 from pawl.engine.lease_watch import LeaseWatch
-from pawl.model.errors import ConfigError, StepFailed, Unreachable
+from pawl.model.errors import ConfigError, Unreachable
 from pawl.model.facts.add_ons import KUBE_PROXY, OF_KUBEADM
 from pawl.model.facts.cluster import Taint
 from pawl.model.facts.marks import TEMPORARY_CHANGE_WAS
@@ -321,16 +321,6 @@ async def test_add_ons_are_read_and_get_other_images(client: KubeClient, tmp_pat
     await client.send("POST", f"{apps}/deployments", dns, Anything)
 
     old = (("c", "proxy:v1.36.0"), ("beside", "logs:1"))
-    with pytest.raises(StepFailed, match="has no revision with the images"):
-        await add_ons.set_images(KUBE_PROXY, old)
-    owner = {"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "kube-proxy", "uid": "1"}
-    containers = [{"name": name, "image": image} for name, image in old]
-    revision = {
-        "metadata": {"name": "kube-proxy-1", "ownerReferences": [{**owner, "controller": True}]},
-        "revision": 1,
-        "data": {"spec": {"template": {"$patch": "replace", "spec": {"containers": containers}}}},
-    }
-    await client.send("POST", f"{apps}/controllerrevisions", revision, Anything)
     await add_ons.set_images(KUBE_PROXY, old)
     seen = (await KubeReader(client, tuple(OF_KUBEADM)).read(())).add_ons
     assert seen == tuple([await add_ons.read(workload) for workload in OF_KUBEADM])

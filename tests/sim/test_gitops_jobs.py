@@ -21,7 +21,7 @@ from pawl.app.gitops.proposing import propose
 from pawl.app.rollback import find_back, go_back
 from pawl.app.run import abort, run
 from pawl.model.errors import Refused
-from pawl.model.events import StepDone
+from pawl.model.events import Approved, StepDone
 from pawl.ports.lock import Locked
 from pawl.report.proposal import text
 from pawl.simulator.cluster import SimCluster, SimSession
@@ -281,5 +281,5 @@ async def test_an_approval_names_who_has_merged(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
     assert await jobs.land() == "done"
     (merge,) = Git(jobs.repo.at).changes(jobs.repo.at / "dev")[:1]
-    approved = jobs.cluster.journal.events(orders.APPROVALS)
+    approved = [e for e in jobs.cluster.journal.events(orders.APPROVALS) if isinstance(e, Approved)]
     assert {(e.by, e.why) for e in approved} == {("ana", f"merge {merge.id}")}

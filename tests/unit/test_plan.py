@@ -7,6 +7,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from pawl.model.graceful_stop import GracefulStop
 from pawl.model.plan import Target, decode, encode
 from pawl.planning.planner import plan
 from support_clusters import cluster, config
@@ -47,6 +48,25 @@ def test_an_unknown_field_of_an_action_is_refused() -> None:
 
     with pytest.raises(ValueError, match=r"shell.*\$\.steps\[3\]\.action"):
         decode(tampered(smuggle))
+
+
+@pytest.mark.parametrize("value", ["/tmp/program", "../etcd", "-rf", "a b", "etcd\n", "$(id)"])
+def test_action_fields_reject_paths_and_options(value: str) -> None:
+    """Every string of every action is typed, except the ones that are only displayed."""
+    displayed = {"do", "gate", "approval", "loses"}
+    steps = {s["action"]["do"]: s for s in json.loads(encode(PLAN))["steps"]}
+    for step in steps.values():
+        for field, text in step["action"].items():
+            if isinstance(text, str) and field not in displayed:
+                edited = {**step, "action": {**step["action"], field: value}}
+                with pytest.raises(ValueError, match=rf"action\.{field}"):
+                    decode(json.dumps({**json.loads(encode(PLAN)), "steps": [edited]}).encode())
+
+
+def test_flag_with_one_dash_is_rejected() -> None:
+    stop = GracefulStop(flags=("-anonymous-auth=true",))
+    with pytest.raises(ValueError, match="graceful_stops"):
+        decode(encode(replace(PLAN, graceful_stops={"cp-1": stop}).sealed()))
 
 
 def test_another_schema_is_refused() -> None:

@@ -10,7 +10,7 @@ from pawl.adapters.files import write_atomic
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.objects import WorkloadObject
 from pawl.adapters.kube.paths import object_path
-from pawl.adapters.kube.rollouts import as_add_on, earlier_images
+from pawl.adapters.kube.rollouts import as_add_on
 from pawl.adapters.packs import commands
 from pawl.model.errors import StepFailed, Temporary
 from pawl.model.facts.cluster import AddOn, Images
@@ -35,11 +35,6 @@ class LiveAddOns:
 
     async def set_images(self, workload: str, images: Images) -> None:
         """Patch in the whole list of containers as it was read: a merge patch replaces lists."""
-        if images not in await earlier_images(self._client, workload):
-            raise StepFailed(
-                f"{workload} has no revision with the images that the plan names, and pawl puts no "
-                "others there. See `kubectl rollout history`, and set them by hand."
-            )
         path, wanted = object_path(*workload.split("/")), dict(images)
         read = await self._client.get(path, dict[str, Any])
         containers = [

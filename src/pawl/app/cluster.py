@@ -10,6 +10,7 @@ from typing import Protocol
 
 from pawl.compat.app.plan_evidence import Looked
 from pawl.gates.pack_runner import PackRunner
+from pawl.ports.journal import OwnPlans
 from pawl.ports.lock import LocalLock
 from pawl.ports.prober import Prober
 
@@ -19,6 +20,9 @@ class Cluster(Looked, Protocol):
     def lock(self) -> LocalLock:
         """Return the lock that lets only one pawl on this machine run something here."""
         ...
+
+    @property
+    def own_plans(self) -> OwnPlans: ...
 
     @property
     def prober(self) -> Prober | None:

@@ -7,8 +7,9 @@ from typing import Any
 
 import anyio
 
-from pawl.app import packs
+from pawl.app import own_plans, packs
 from pawl.app.cluster import Cluster
+from pawl.app.plan_verification import executable
 from pawl.app.progress import SILENT, Progress, Result
 from pawl.app.selection import of_this_cluster
 from pawl.engine.concurrent import beside, innermost
@@ -47,8 +48,11 @@ async def drive(
 
     `wait`: at a point of no return for its approval. `checked`: with the verification packs; they
     never stand in the way of an abort or a way back. `hook` as in `Runner`.
+
+    Every plan is executed through this function, which raises `Refused` unless it can verify it.
     """
     of_this_cluster(plan, cluster.config.cluster)
+    plan = await executable(cluster, plan, aborting=bool(view_of(cluster.journal, run).aborted))
     if checked:
         await packs.before(cluster, run, progress.says)
     stop = Stop()
@@ -81,6 +85,8 @@ async def drive(
         raise innermost(errors) from None
     finally:
         progress.ends(result)
+    if ended is not None and ended.outcome in ENDED:
+        own_plans.forget(cluster, plan)
     if checked and result.done:
         checks = await packs.make(cluster, run, "after", progress.says)
         return Result(run=run, ended=ended, aborted=aborted, checks=checks)

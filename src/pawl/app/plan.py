@@ -15,6 +15,7 @@ from typing import Literal
 
 import msgspec
 
+from pawl.app import own_plans
 from pawl.app.cluster import Cluster
 from pawl.app.observe import observe_twice
 from pawl.app.releases import Newest, exact, known, releases
@@ -28,7 +29,7 @@ from pawl.model.accept import Waiver
 from pawl.model.binaries import Binaries
 from pawl.model.errors import PawlError
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import LeftOut, Plan, Target
+from pawl.model.plan import LeftOut, Plan, Source, Target
 from pawl.model.settings.config import Config
 from pawl.planning import planner
 from pawl.ports.artifacts import Artifacts, Report, silent
@@ -81,14 +82,34 @@ async def plan(
     `without` leaves looks out (`LOOKS`), which the plan then says. `report` is told how far the
     fetching of binaries is.
     """
+    made, _ = await plan_with_state(cluster, goal, without=without, report=report)
+    if keep:
+        cluster.journal.save_plan(made)
+    own_plans.remember(cluster, made)
+    return made
+
+
+async def plan_with_state(
+    cluster: Cluster,
+    goal: Goal,
+    *,
+    without: Sequence[str] = (),
+    report: Report = silent,
+    as_of: Source | None = None,
+) -> tuple[Plan, ClusterState]:
+    """Return the plan for the live cluster and the observed state, without storing anything.
+
+    `as_of` is passed to `planner.plan`; the other arguments are those of `plan`.
+    """
     config = cluster.config
     tables = tables_of(config)
     accepted, by_rule = waivers.load_if_there(Path(config.findings.waivers))
     with cluster.gathering():
+        state = await observe_twice(cluster.observer, cluster.clock)
         made = await compute(
             goal,
             config,
-            await observe_twice(cluster.observer, cluster.clock),
+            state,
             artifacts=cluster.artifacts,
             runtime=cluster.runtime,
             known=newest(known(tables)[0]),
@@ -99,10 +120,9 @@ async def plan(
             accepted=accepted,
             knowledge=tables,
             experience=experienced(cluster.journal),
+            as_of=as_of,
         )
-    if keep:
-        cluster.journal.save_plan(made)
-    return made
+    return made, state
 
 
 async def plan_for_state(config: Config, state: ClusterState, goal: Goal) -> Plan:
@@ -132,6 +152,7 @@ async def compute(
     accepted: Sequence[Waiver] = (),
     knowledge: Knowledge | None = None,
     experience: Experience | None = None,
+    as_of: Source | None = None,
 ) -> Plan:
     """Return the plan for a state, with what `look` finds out and the sums that `pin` finds;
     without them it cannot be run. Raises `Refused` with every reason."""
@@ -159,6 +180,7 @@ async def compute(
             knowledge=knowledge,
             binaries=binaries,
             experience=experience,
+            as_of=as_of,
         )
 
     plan = make(state)  # refuses before anything is fetched, and tells what is needed

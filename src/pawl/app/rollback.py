@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import msgspec
 
+from pawl.app import own_plans
 from pawl.app.cluster import Cluster
 from pawl.app.drive import Orders, drive, measured, no_orders
 from pawl.app.orders import approve
 from pawl.app.progress import SILENT, Progress, Result
 from pawl.app.selection import latest, new_run
 from pawl.app.ways_back import Taken, nodes_back, take, ways_back
-from pawl.engine.run_journal import view_of
+from pawl.engine.run_journal import expired_approvals, view_of
 from pawl.model.errors import Refused
 from pawl.model.events import Aborted, RunEnded
 from pawl.model.plan import Plan
@@ -64,8 +65,12 @@ async def go_back(
     orders: Orders = no_orders,
     probe: bool = True,
 ) -> Result:
-    """End `run`, approve its way back as `by`, and run that; return how it ended."""
+    """End `run`, approve its rollback plan as `by`, run that plan, and return the result.
+
+    `back` must come directly from `find_back`, never from the journal: it is not verified again.
+    """
     _end_forward(cluster, run, by)
+    own_plans.remember(cluster, back)
     approve(cluster, back, by=by)
     new = f"{new_run(back, cluster.clock.now())}-back"
 
@@ -127,4 +132,5 @@ def _end_forward(cluster: Cluster, run: str, by: str) -> None:
     why = "It is rolled back."
     now, epoch = cluster.clock.now(), view.epoch
     cluster.journal.append(Aborted(at=now, run=run, epoch=epoch, why=why, by=by))
+    cluster.journal.append(expired_approvals(view.plan, now))
     cluster.journal.append(RunEnded(at=now, run=run, epoch=epoch, outcome="aborted", why=why))

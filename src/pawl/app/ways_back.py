@@ -7,6 +7,7 @@ from pathlib import Path
 import msgspec
 
 from pawl.app.observe import observe_twice
+from pawl.engine import plan_records
 from pawl.engine.checksums import completed
 from pawl.engine.run_journal import view_of
 from pawl.engine.tools import Tools
@@ -52,6 +53,14 @@ async def ways_back(session: Tools, run: str) -> WaysBack:
     not be read, but for what the run itself has left stopped."""
     view = view_of(session.journal, run)
     plan = session.journal.plan(view.plan)
+    if not await plan_records.read(session, plan):  # a rollback copies values from this plan
+        raise Refused(
+            [
+                f"PAWL-P001 run {run}: no etcd or control plane host has a record that pawl "
+                f"started plan {plan.digest[:12]}, so pawl does not derive a rollback from it. "
+                "Plan the way to the older version instead, with `pawl plan --to VERSION`."
+            ]
+        )
     state = await observe_twice(session.observer, session.clock)
     silent = [u for u in state.unread if not interrupted.explained(u, state, plan.target)]
     if silent:

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     from pawl.ports.clock import Clock
     from pawl.ports.etcd import Etcd
     from pawl.ports.hosts import Kubeadm, Runtime
-    from pawl.ports.journal import Journal
+    from pawl.ports.journal import Journal, OwnPlans
     from pawl.ports.kube import Holders, Kube
     from pawl.ports.lock import LocalLock
     from pawl.ports.machines import Machines
@@ -107,6 +107,12 @@ class Session:
         if isinstance(journal, SqliteJournal):
             self._stack.callback(journal.close)
         return journal
+
+    @cached_property
+    def own_plans(self) -> OwnPlans:
+        from pawl.adapters.store.own_plans import OwnPlanFiles
+
+        return OwnPlanFiles(self.state_dir / "own-plans")
 
     @cached_property
     def lock(self) -> LocalLock:

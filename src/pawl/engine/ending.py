@@ -8,14 +8,14 @@ from pawl.engine import abort
 from pawl.engine.context import Context, Interrupted
 from pawl.engine.leftovers import Leftovers
 from pawl.engine.one_run import OneRun
-from pawl.engine.run_journal import APPROVALS
+from pawl.engine.run_journal import expired_approvals
 from pawl.engine.step_runner import ABORT, LEFT, StepRunner
 from pawl.engine.watchers import Watchers
 from pawl.model.errors import ArtifactError, StepFailed, Unreachable
-from pawl.model.events import Evidence, RunEnded
+from pawl.model.events import RunEnded
 from pawl.model.facts.cluster import ClusterState
 from pawl.planning.ways_back import ways
-from pawl.rules import dead_workers, hours, run_view
+from pawl.rules import dead_workers, run_view
 from pawl.rules.run_view import RunView
 
 
@@ -41,9 +41,8 @@ class Ending:
             why = " ".join([why, *await self._machines_go_on(over=outcome == "done")])
         self._watchers.finish()
         digest = self._plan.digest
-        if outcome in run_view.ENDED and self._record.view().approved(digest, hours.NOW):
-            data, at = f"{hours.NOW} {digest}", self._record.stamp()["at"]
-            self._record.append(Evidence(at=at, run=APPROVALS, name=run_view.USED_UP, data=data))
+        if outcome in run_view.ENDED and digest in dict(self._record.view().approvals):
+            self._record.append(expired_approvals(digest, self._record.stamp()["at"]))
         ended = RunEnded(outcome=outcome, why=why, **self._record.stamp())
         self._record.append(ended)
         return ended

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypedDict
 
 from pawl.engine.guard import Guard
-from pawl.model.events import AnyEvent, EffectIntended, StepDone, StepFailed, Waiting
+from pawl.model.events import AnyEvent, EffectIntended, Evidence, StepDone, StepFailed, Waiting
 from pawl.ports.clock import Clock
 from pawl.ports.journal import Journal
 from pawl.rules import run_view
@@ -92,6 +92,11 @@ class RunJournal:
         known |= {(e.effect, e.target) for e in events if isinstance(e, EffectIntended)}
         self._intents[run] = known, mark
         return (effect, target) in known
+
+
+def expired_approvals(digest: str, at: float) -> Evidence:
+    """Return the event that ends all approvals of a plan; write it when the plan's run ends."""
+    return Evidence(at=at, run=APPROVALS, name=run_view.USED_UP, data=digest)
 
 
 def view_of(journal: Journal, run: str) -> RunView:

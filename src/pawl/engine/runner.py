@@ -19,6 +19,7 @@ from typing import TypeVar
 
 import anyio
 
+from pawl.engine import plan_records
 from pawl.engine.cluster_view import ClusterView
 from pawl.engine.concurrent import innermost
 from pawl.engine.effects import EffectHook, Effects, NoHook
@@ -123,6 +124,10 @@ class Runner:
         self._lock.note(
             LockNote(holder=self._guard.holder, epoch=self._guard.epoch, run=self._record.run)
         )
+        trusted = plan_records.trusted_hosts(state)
+        await plan_records.write(
+            self._tools.hosts, trusted, self._plan, "running", self._guard.epoch
+        )
         self._record.append(
             RunStarted(
                 plan=self._plan.digest,
@@ -146,6 +151,11 @@ class Runner:
                 await self._with_steps(self._put_back)
                 await self._guard.give_back()
             raise
+        if ended.outcome in run_view.ENDED:
+            trusted = plan_records.trusted_hosts(self._cluster.state)
+            await plan_records.write(
+                self._tools.hosts, trusted, self._plan, "ended", self._guard.epoch
+            )
         await self._guard.give_back()
         return ended
 

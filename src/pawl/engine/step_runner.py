@@ -23,7 +23,7 @@ from pawl.engine.context import Context, Interrupted
 from pawl.engine.one_run import OneRun
 from pawl.engine.watchers import Watchers
 from pawl.gates.gate_watch import with_addresses
-from pawl.model.actions import BackupEtcd, StageBinaries
+from pawl.model.actions import BackupEtcd, Landed, StageBinaries
 from pawl.model.errors import (
     ArtifactError,
     PawlError,
@@ -212,7 +212,7 @@ class StepRunner:
 
     def aside(self, name: str) -> Step:
         """Return a step that is in no plan, for what a run does beside its steps."""
-        return Step(id=name, phase="landed", action=self._plan.steps[-1].action)
+        return Step(id=name, phase="landed", action=Landed())
 
     def context(self, step: Step, state: ClusterState) -> Context:
         stopping = {ABORT: self._stop, LEFT: lambda: ""}

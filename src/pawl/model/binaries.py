@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable
 import msgspec
 
 from pawl.model.facts.cluster import Sums
+from pawl.model.names import Name
 
 
 class Binaries(msgspec.Struct, frozen=True, kw_only=True):
@@ -19,10 +20,10 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     when the plan was made, and are what those hosts go back to; else they are the release as the
     artefact source has it, and are installed."""
 
-    component: str
-    version: str
-    files: Sums
-    hosts: tuple[str, ...] = ()
+    component: Name
+    version: Name
+    files: dict[Name, Name]
+    hosts: tuple[Name, ...] = ()
     processor: str | msgspec.UnsetType = msgspec.UNSET
     """Where the plan's hosts have several: then these files are installed on `hosts`, which have
     this one."""

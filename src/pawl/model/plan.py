@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import shlex
+from contextlib import suppress
 from typing import Literal
 
 import msgspec
@@ -17,6 +18,7 @@ from pawl.model.actions import AnyAction
 from pawl.model.binaries import Binaries
 from pawl.model.findings import Finding
 from pawl.model.graceful_stop import GracefulStop
+from pawl.model.names import OptionalName, OptionalVersion
 from pawl.model.planned_change import PlannedChange
 from pawl.model.release_notes import Judged
 from pawl.model.settings.pace import Pace
@@ -24,7 +26,7 @@ from pawl.model.settings.pace import Pace
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "landed"]
 SecondsFrom = Literal["table", "pods", "runs", "setting", "itself"]
 """Where a predicted time comes from (`pawl.rules.predict`)."""
-SCHEMA = 15
+SCHEMA = 16
 
 
 class Exit(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,14 +64,14 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 class Target(msgspec.Struct, frozen=True, kw_only=True):
     """What was asked for: exact releases; empty where a part stays as it is."""
 
-    kubernetes: str = ""
-    etcd: str = ""
+    kubernetes: OptionalVersion = ""
+    etcd: OptionalVersion = ""
     etcd_strategy: Literal["in-place", "replace"] = "in-place"
     control_plane_strategy: Literal["in-place", "replace"] = "in-place"
     node_strategy: Literal["in-place", "replace"] = "in-place"
     two_step: bool = True
     only: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
-    pool: str = ""
+    pool: OptionalName = ""
 
     @property
     def options(self) -> str:
@@ -96,12 +98,23 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     """etcd's member ids by host: they must be the same at the end, unless a member was rebuilt."""
     disks: dict[str, str] = {}
     """`Host.etcd_data` by host: a machine that is made anew must come back with the same."""
+    leaders: dict[str, str] = {}
+    """The leading host by component (`pawl.planning.as_planned`)."""
+    cordoned: dict[str, bool] = {}
+    """For every node, whether it was cordoned."""
 
     @property
     def releases(self) -> dict[str, str]:
         """Return the releases that ran, by product as in `Target`; of several the oldest."""
         named = {"kubernetes": "kube-apiserver", "etcd": "etcd"}
         return {p: self.versions[c][0] for p, c in named.items() if self.versions.get(c)}
+
+
+class Origin(msgspec.Struct, frozen=True, kw_only=True):
+    """The run that a rollback plan reverts, and the last step of that run that it keeps."""
+
+    run: str
+    kept: str
 
 
 class LeftOut(msgspec.Struct, frozen=True, kw_only=True, order=True):
@@ -124,6 +137,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     cluster: str
     target: Target
     source: Source
+    origin: Origin | None = None
     findings: tuple[Finding, ...] = ()
     waivers: tuple[Waiver, ...] = ()
     notes: tuple[Judged, ...] = ()
@@ -181,9 +195,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         """Return the plan with its digest filled in.
 
         Numbers are converted to their declared types first (1 becomes 1.0), so that the digest
-        survives a round trip through JSON.
+        survives a round trip through JSON. Invalid values are left for `decode` to reject.
         """
-        plan = msgspec.json.decode(msgspec.json.encode(self), type=Plan)
+        plan = self
+        with suppress(msgspec.ValidationError):
+            plan = msgspec.json.decode(msgspec.json.encode(self), type=Plan)
         return msgspec.structs.replace(plan, digest=digest_of(plan))
 
 

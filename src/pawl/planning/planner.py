@@ -29,11 +29,12 @@ from pawl.model.errors import Refused
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.facts.effective_version import effective, effective_controller
 from pawl.model.findings import Finding
-from pawl.model.plan import Plan, Source, Step, Target
+from pawl.model.plan import Plan, Source, Step, Target, decode
 from pawl.model.release_notes import URGENT
 from pawl.model.settings.config import Config
 from pawl.model.version import Minor, Version
 from pawl.planning import add_ons, restarts
+from pawl.planning.as_planned import as_planned, leaders
 from pawl.planning.control_plane import plan_control_plane
 from pawl.planning.draft import Draft
 from pawl.planning.etcd import complete_etcd, plan_etcd
@@ -58,6 +59,7 @@ def plan(
     knowledge: Knowledge | None = None,
     binaries: Sequence[Binaries] = (),
     experience: Experience | None = None,
+    as_of: Source | None = None,
 ) -> Plan:
     """Return the plan that brings the cluster from `state` to `target`.
 
@@ -65,7 +67,8 @@ def plan(
     {"3.5": "3.5.33"}, else the newest that the tables know). `complaints` are flags in use that
     binaries of the target refused, `evidence` what else was looked up. `binaries` are the
     checksums of what may run; without them the plan only says which are needed. `experience` is
-    how long steps took in earlier runs of this cluster.
+    how long steps took in earlier runs of this cluster. `as_of` is the source of a stored plan that
+    is being verified: the steps are then ordered as they were at that time.
 
     Raises Refused with every reason, from the checks and from planning itself.
     """
@@ -82,6 +85,7 @@ def plan(
     )
     findings, used = accept.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.refuses]
+    state = as_planned(state, as_of)  # only after the checks, which need the live facts
     draft = Draft(
         state=state,
         target=target,
@@ -107,7 +111,7 @@ def plan(
     if reasons:
         raise Refused(reasons)
     steps = _each_its_own_approval(_with_preflight(draft.steps))
-    return Plan(
+    made = Plan(
         cluster=state.cluster,
         target=target,
         source=source_of(state),
@@ -124,6 +128,15 @@ def plan(
         api_away=restarts.of_the_api(steps, state),
         steps=with_exits(steps, state),
     ).sealed()
+    try:
+        return decode(msgspec.json.encode(made))
+    except ValueError as error:
+        raise Refused(
+            [
+                f"A name or version contains characters that pawl does not allow ({error}). Use "
+                "letters, digits, dots, dashes and underscores."
+            ]
+        ) from error
 
 
 def _said_already(problem: str, blockers: Sequence[Finding]) -> bool:
@@ -273,6 +286,8 @@ def source_of(state: ClusterState) -> Source:
         versions=running(state),
         members={m.host: m.member_id for m in state.members},
         disks={h.name: h.etcd_data for h in state.hosts if h.etcd_data},
+        leaders=leaders(state),
+        cordoned={n.name: n.unschedulable for n in state.nodes},
     )
 
 

@@ -14,11 +14,7 @@ class AddOns(Protocol):
         ...
 
     async def set_images(self, workload: str, images: Images) -> None:
-        """Give its pods these images again; all else stays. Its controller then replaces the pods.
-
-        Raises `StepFailed` unless one of its revisions had them: whoever writes a plan into a
-        fleet's database must not choose what runs as root on every node.
-        """
+        """Give its pods these images again; all else stays. Its controller then replaces them."""
         ...
 
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:

@@ -48,11 +48,22 @@ class Left(msgspec.Struct, frozen=True, kw_only=True):
     version: str = ""
 
 
+PlanStatus = Literal["running", "ended"]
+
+
 class Hosts(Protocol):
     async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
         """Make `epoch` the host's, and return what pawl processes have left out of service there.
 
         Raises `Fenced` if the host has accepted a higher epoch."""
+        ...
+
+    async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
+        """Record the status of a verified plan in a file that only root can write."""
+        ...
+
+    async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
+        """Return the status that `record_plan` last wrote, or None. Reads only."""
         ...
 
     async def listens(self, host: str, port: int) -> bool | None:

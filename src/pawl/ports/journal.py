@@ -8,6 +8,16 @@ from pawl.model.events import AnyEvent, Evidence
 from pawl.model.plan import Plan
 
 
+class OwnPlans(Protocol):
+    """A set of keys that identify the plans made on this machine. It is never shared."""
+
+    def __contains__(self, key: str, /) -> bool: ...
+
+    def add(self, key: str, /) -> None: ...
+
+    def discard(self, key: str, /) -> None: ...
+
+
 class Journal(Protocol):
     """Synchronous on purpose: `append` returns when the event is on disk."""
 

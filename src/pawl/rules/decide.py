@@ -142,12 +142,12 @@ def decide(
     """Return what to do next, with the reason."""
     if view.aborted:
         return Halt(why=f"Aborted by {view.aborted_by}: {view.aborted}", outcome="aborted")
-    if unapproved := approvals.of_plan(plan, view, policy):
-        return Wait(why=unapproved)
     done = finished(plan, view, state)
     left = [s for s in plan.steps if s.id not in done]
     if not left:
         return Done(why=f"All {len(plan.steps)} steps are done.{_left_behind(view)}")
+    if unapproved := approvals.of_plan(plan, view, policy):
+        return Wait(why=unapproved)
     if view.paused:
         return Halt(why=f"Paused by {view.paused_by}: {view.paused}")
     strayed = drift.strayed(plan, left, state)

@@ -42,7 +42,7 @@ MOVES = ("evict", "delete")
 GATES = "gates"
 """Who has paused a run, when measurements did."""
 USED_UP = "approval-used-up"
-"""Name of the evidence that an approval counts no more: its name, and the digest of its plan."""
+"""Name of the evidence that ends all earlier approvals of a plan. Its data is the digest."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
@@ -365,8 +365,7 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
         case Quarantined():
             return replace(view, quarantined={**view.quarantined, event.node: event.why})
         case Evidence(name=name, data=data) if name == USED_UP:
-            used = tuple(a for a in view.approvals if f"{a[1]} {a[0]}" != data)
-            return replace(view, approvals=used)
+            return replace(view, approvals=tuple(a for a in view.approvals if a[0] != data))
         case Evidence():
             return view
         case _:

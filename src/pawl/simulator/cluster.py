@@ -80,6 +80,7 @@ class SimSession(NothingBreaks):
         self.config = config
         self.path = Path("/nowhere/pawl.yaml")
         self.journal = journal
+        self.own_plans: set[str] = set()
         self.clock = ports.SimClock(self.process)
         self.observer = ports.SimObserver(self.process)
         self.hosts = hosts.SimHosts(self.process)

@@ -10,7 +10,7 @@ from pawl.model.facts.add_ons import OF_KUBEADM, at_release
 from pawl.model.facts.certificates import YEAR
 from pawl.model.facts.cluster import Sums
 from pawl.model.version import Minor
-from pawl.ports.hosts import Delivery, KubeadmPart, Left, Release, StagedFile
+from pawl.ports.hosts import Delivery, KubeadmPart, Left, PlanStatus, Release, StagedFile
 from pawl.simulator.machine import SimHost
 from pawl.simulator.ports import in_time
 from pawl.simulator.process import SSH, PawlProcess, SimPort
@@ -47,6 +47,14 @@ class SimHosts(SimPort):
             if host == (world.balancer_host or name) and entry.drained_by
         ]
         return (*stopped, *drained)
+
+    async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
+        world, found = await self.guarded(host, epoch)
+        found.plans[world.epoch_file, digest] = status
+
+    async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
+        world, found = await self.reach(host)
+        return found.plans.get((world.epoch_file, digest))
 
     async def put_on_record(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None

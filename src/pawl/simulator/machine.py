@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from pawl.model.errors import Fenced
 from pawl.model.facts.cluster import ProcessState, Sums
+from pawl.ports.hosts import PlanStatus
 
 START_SECONDS = {
     "etcd": 0.2,  # field: restart to healthy 0.07–0.25 s
@@ -69,6 +70,8 @@ class SimHost:
     """What it calls itself, "" for its name."""
     epochs: dict[str, int] = field(default_factory=dict)
     """By file: each cluster that works on this host has its own."""
+    plans: dict[tuple[str, str], PlanStatus] = field(default_factory=dict)
+    """The status of each started plan, by epoch file and digest."""
     staged: dict[str, dict[str, Sums]] = field(default_factory=dict)
     current: dict[str, str] = field(default_factory=dict)
     flags: dict[str, tuple[str, ...]] = field(default_factory=dict)

@@ -81,8 +81,8 @@ async def install_add_on(action: InstallAddOn, ctx: Context) -> str:
 
 
 def _as_approved(action: InstallAddOn, ctx: Context) -> AddOnConfig:
-    """Return the add-on's settings. Only a command that stands in this machine's pawl.yaml and in
-    the plan is run: the journal may lie in a database that others write to."""
+    """Return the add-on's settings. Raises `StepFailed` if its command was changed in pawl.yaml
+    after the run started."""
     for own in ctx.tools.config.add_ons:
         if (own.workload, own.install) == (action.workload, action.install):
             return own

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from pawl.engine import plan_records
 from pawl.engine.context import Context, Late, Why
 from pawl.model.actions import ReplaceEtcdMachine
 from pawl.model.errors import Refused, StepFailed, Temporary, Unclassifiable, Unreachable
@@ -178,6 +179,8 @@ async def claim(ctx: Context, host: str) -> None:
     """Give the new machine our epoch before anybody else gives it one."""
     async with ctx.effect("claim", host) as epoch:
         await ctx.tools.hosts.claim(host, epoch)
+        if ctx.step.action.ON_CONTROL_PLANE:  # all hosts that have the record may be replaced
+            await plan_records.write(ctx.tools.hosts, [host], ctx.plan, "running", epoch)
 
 
 async def _go_back(ctx: Context, action: ReplaceEtcdMachine, what: str) -> None:

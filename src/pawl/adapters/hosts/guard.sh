@@ -287,6 +287,11 @@ claim) # prints what operators have taken out of service for a while, and nobody
 		if [ "$since" = "$boot" ] || [ "$since" = always ]; then echo "drained ${record##*/} $by"; else rm -f -- "$record"; fi
 	done
 	;;
+plan) # DIGEST running|ended: record the status of a verified plan, so that another machine can resume or roll it back
+	mkdir -p -- "$epoch_file.plans"
+	echo "$2" >"$epoch_file.plans/$1.new"
+	install_file "$epoch_file.plans/$1" "$epoch_file.plans/$1.new"
+	;;
 commit) # UPLOADED FINAL: SHA-256 list on stdin; verify, flush, rename in beside the others
 	uploaded=$1 final=$2
 	sums=$(cat)

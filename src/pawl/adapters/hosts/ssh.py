@@ -25,7 +25,7 @@ from pawl.model.errors import Fenced, Outdated, StepFailed, Temporary, Unreachab
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.policy import TimeoutConfig
 from pawl.model.text import line
-from pawl.ports.hosts import Left
+from pawl.ports.hosts import Left, PlanStatus
 
 GUARD = resources.files("pawl.adapters.hosts").joinpath("guard.sh").read_text()
 RESTORES = "/var/tmp/pawl-restore-"
@@ -220,6 +220,14 @@ class SshHosts:
         return tuple(
             Left(what=what, name=name, epoch=int(by), version=ran) for what, name, by, ran in told
         )
+
+    async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
+        await self.guarded(host, epoch, "plan", digest, status)
+
+    async def plan_status(self, host: str, digest: str) -> PlanStatus | None:
+        path = f"{self._layout.epoch}.plans/{digest}"
+        text = (await self.ask(host, ["/bin/sh", "-c", _READ, "sh", path])).strip()
+        return "running" if text == "running" else "ended" if text == "ended" else None
 
     async def listens(self, host: str, port: int) -> bool | None:
         argv = ["ss", "-Hltn", "sport", "=", f":{port}"]

@@ -135,19 +135,6 @@ class WorkloadObject(Api, frozen=True, kw_only=True):
     status: WorkloadStatus = WorkloadStatus()
 
 
-class RevisionData(Api, frozen=True, kw_only=True):
-    spec: WorkloadSpec = WorkloadSpec()
-
-
-class Revision(Api, frozen=True, kw_only=True):
-    """A template that a workload has had: a ReplicaSet has it in `spec`, a ControllerRevision in
-    `data`."""
-
-    metadata: BriefMeta
-    spec: WorkloadSpec | None = None
-    data: RevisionData = RevisionData()
-
-
 class EndpointConditions(Api, frozen=True, kw_only=True):
     ready: bool | None = None
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from pawl.adapters.kube.client import KubeClient
-from pawl.adapters.kube.objects import Revision, WorkloadObject, WorkloadSpec
-from pawl.adapters.kube.paths import segment
+from pawl.adapters.kube.objects import WorkloadObject, WorkloadSpec
 from pawl.model.facts.cluster import AddOn, Images
 from pawl.model.plural import counted
 
@@ -32,18 +30,6 @@ def rolling(kind: str, read: WorkloadObject) -> str:
 
 def images_of(spec: WorkloadSpec) -> Images:
     return tuple((c.name, c.image) for c in spec.template.spec.containers or ())
-
-
-async def earlier_images(client: KubeClient, workload: str) -> set[Images]:
-    """Return the images of each revision to which `kubectl rollout undo` could take a workload."""
-    namespace, kind, name = workload.split("/")
-    kept = "replicasets" if kind == "Deployment" else "controllerrevisions"
-    path = f"/apis/apps/v1/namespaces/{segment(namespace)}/{kept}"
-    return {
-        images_of(revision.spec or revision.data.spec)
-        for revision in await client.every(path, Revision)
-        if (owner := revision.metadata.controller) and (owner.kind, owner.name) == (kind, name)
-    }
 
 
 def as_add_on(kind: str, read: WorkloadObject) -> AddOn:

@@ -15,6 +15,7 @@ import msgspec
 
 from pawl.model.binaries import Place
 from pawl.model.facts.cluster import ClusterState
+from pawl.model.names import Name, OptionalName, OptionalVersion, VersionText
 from pawl.model.version import Minor, Version, arrived
 
 
@@ -111,11 +112,11 @@ class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 class AddMachine(Action, frozen=True, kw_only=True):
     """A new machine from the new image, which takes the place of `replaces`; that runs `source`."""
 
-    machine: str
-    pool: str
-    target: str
-    replaces: str = ""
-    source: str = ""
+    machine: Name
+    pool: Name
+    target: VersionText
+    replaces: OptionalName = ""
+    source: OptionalVersion = ""
 
     @property
     def place(self) -> str:

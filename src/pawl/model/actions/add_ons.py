@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from pawl.model.actions.action import Action
 from pawl.model.facts import add_ons
 from pawl.model.facts.cluster import AddOn, ClusterState, Images
+from pawl.model.names import Name, VersionText, WorkloadName
 from pawl.model.version import Version
 
 EACH_NODE = 12.0
@@ -28,9 +29,9 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
 
     SECONDS = 3.0
 
-    host: str
-    target: str
-    old: dict[str, Images]
+    host: Name
+    target: VersionText
+    old: dict[WorkloadName, Images]
 
     @property
     def touches(self) -> tuple[str, ...]:
@@ -64,7 +65,7 @@ class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images")
     SECONDS = 1.0
     LASTS = True
 
-    workload: str
+    workload: WorkloadName
     images: Images
 
     def reached(self, state: ClusterState) -> bool | None:
@@ -85,9 +86,9 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
     SECONDS = 10.0
     LASTS = True
 
-    workload: str
-    old: str
-    new: str
+    workload: WorkloadName
+    old: VersionText
+    new: VersionText
     install: tuple[str, ...]
     when: Literal["before", "after"]
 

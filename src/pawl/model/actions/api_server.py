@@ -6,6 +6,7 @@ from pawl.model.actions.action import Swap, every
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.facts.effective_version import effective
+from pawl.model.names import Name, OptionalVersion, VersionText
 from pawl.model.version import Minor
 
 
@@ -53,17 +54,17 @@ class SwapApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-serv
     `emulate` is the minor the new binary shall emulate, "" for none (its own).
     """
 
-    host: str
-    source: str
-    target: str
-    emulate: str = ""
+    host: Name
+    source: OptionalVersion
+    target: VersionText
+    emulate: OptionalVersion = ""
 
 
 class FinishEmulation(RollApiServer, frozen=True, kw_only=True, tag="finish-emulation"):
     """Restart one API server without `--emulated-version`: it serves `target` itself."""
 
-    host: str
-    target: str
+    host: Name
+    target: VersionText
 
     @property
     def source(self) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pawl.model.actions.action import Action
+from pawl.model.names import Name
 
 
 class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
@@ -10,7 +11,7 @@ class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
 
     SECONDS = 1.0  # field: save 0.9 s and restore 0.7 s for 126 MB
 
-    host: str
+    host: Name
 
     @property
     def place(self) -> str:

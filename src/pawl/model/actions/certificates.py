@@ -5,6 +5,7 @@ from __future__ import annotations
 from pawl.model.actions.action import Action
 from pawl.model.facts import certificates, edits
 from pawl.model.facts.cluster import ClusterState
+from pawl.model.names import Name
 
 
 class RenewCertificates(Action, frozen=True, kw_only=True, tag="renew-certificates"):
@@ -13,7 +14,7 @@ class RenewCertificates(Action, frozen=True, kw_only=True, tag="renew-certificat
 
     SECONDS = 2.0
 
-    host: str
+    host: Name
 
     def after(self, state: ClusterState) -> ClusterState:
         return edits.host(state, self.host, certificates=certificates.renewed(self.host, state))

@@ -9,6 +9,7 @@ from pawl.model.binaries import Place
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ApiServer, BalancerMember, ClusterState, Controller, Host
 from pawl.model.facts.flags import EMULATED_VERSION
+from pawl.model.names import Name, OptionalName, OptionalVersion
 from pawl.model.settings.layout import CONTROL_PLANE
 from pawl.model.version import Minor, arrived
 
@@ -19,7 +20,7 @@ class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-pl
     SECONDS = 30.0
     ON_CONTROL_PLANE = True
 
-    emulate: str = ""
+    emulate: OptionalVersion = ""
 
     def reached(self, state: ClusterState) -> bool | None:
         server = state.api_server(self.machine)
@@ -82,9 +83,9 @@ class RetireControlPlane(Action, frozen=True, kw_only=True, tag="retire-control-
     LASTS = True
     ON_CONTROL_PLANE = True
 
-    host: str
-    successor: str = ""
-    source: str = ""
+    host: Name
+    successor: OptionalName = ""
+    source: OptionalVersion = ""
 
     def reached(self, state: ClusterState) -> bool | None:
         if unread(state, "machines", "load balancer"):

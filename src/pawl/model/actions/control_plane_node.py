@@ -11,6 +11,7 @@ from pawl.model.actions.etcd_member import SwapEtcdMember
 from pawl.model.actions.nodes import SwapNode
 from pawl.model.binaries import Place
 from pawl.model.facts.cluster import ClusterState
+from pawl.model.names import Name
 
 
 class SwapControlPlaneNode(SwapNode, frozen=True, kw_only=True, tag="swap-control-plane-node"):
@@ -27,7 +28,7 @@ class SwapControlPlaneNode(SwapNode, frozen=True, kw_only=True, tag="swap-contro
     API_SERVER_RESTARTS = 0.0  # it is part of these
     ON_CONTROL_PLANE = True
 
-    host: str
+    host: Name
     changes: tuple[FinishEmulation | SwapController | SwapEtcdMember, ...]
 
     @property

@@ -6,6 +6,7 @@ from pawl.model.actions.action import Swap, every
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.facts.effective_version import effective_controller
+from pawl.model.names import Name, OptionalVersion, VersionText
 
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler", "cloud-controller-manager")
 
@@ -16,11 +17,11 @@ class SwapController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
     SECONDS = 1.5
     ON_CONTROL_PLANE = True
 
-    host: str
-    component: str
-    source: str
-    target: str
-    emulate: str = ""
+    host: Name
+    component: Name
+    source: OptionalVersion
+    target: VersionText
+    emulate: OptionalVersion = ""
 
     def runs(self, state: ClusterState) -> str | None:
         controller = state.controller(self.component, self.host)
@@ -49,9 +50,9 @@ class SwapKubeProxy(Swap, frozen=True, kw_only=True, tag="swap-kube-proxy"):
 
     SECONDS = 1.5
 
-    host: str
-    source: str
-    target: str
+    host: Name
+    source: OptionalVersion
+    target: VersionText
 
     @property
     def component(self) -> str:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from pawl.model.actions.action import Action
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState, EtcdMember
+from pawl.model.names import Name, VersionText
 from pawl.model.version import Minor, minor_of
 
 STORAGE_VERSION_SINCE = Minor(3, 6)
@@ -18,8 +19,8 @@ class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):
 
     SECONDS = 0.8  # under 0.1 s, and reading the leader again
 
-    away_from: str
-    prefer: tuple[str, ...] = ()
+    away_from: Name
+    prefer: tuple[Name, ...] = ()
 
     @property
     def touches(self) -> tuple[str, ...]:
@@ -43,7 +44,7 @@ class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
 
     SECONDS = 1.0  # up to 4 s, the servers' monitor tick, mostly passed by then
 
-    minor: str
+    minor: VersionText
     down: bool = False
 
     def reached(self, state: ClusterState) -> bool | None:
@@ -80,7 +81,7 @@ class EnableEtcdDowngrade(Action, frozen=True, kw_only=True, tag="enable-etcd-do
 
     SECONDS = 5.0  # field: 4.1 s
 
-    minor: str
+    minor: VersionText
 
     def reached(self, state: ClusterState) -> bool | None:
         """Return whether no member is above the wanted minor any more.

@@ -8,6 +8,7 @@ from pawl.model.actions.action import Swap, every
 from pawl.model.actions.etcd_cluster import storage_of
 from pawl.model.facts import edits, etcd_flags, stacked
 from pawl.model.facts.cluster import ClusterState, Unread
+from pawl.model.names import Name, OptionalVersion, VersionText
 from pawl.model.version import Minor
 
 
@@ -56,9 +57,9 @@ class SwapEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-membe
     # before it stops; 2 s are between the two looks at the quorum.
     SECONDS = 12.0
 
-    host: str
-    source: str
-    target: str
+    host: Name
+    source: OptionalVersion
+    target: VersionText
 
     def leaves_balancer(self, state: ClusterState) -> bool:
         member = state.member(self.host)
@@ -80,9 +81,9 @@ class ReplaceEtcdMachine(SwapMember, frozen=True, kw_only=True, tag="replace-etc
 
     SECONDS = 20.0
 
-    host: str
-    source: str
-    target: str
+    host: Name
+    source: OptionalVersion
+    target: VersionText
 
     def during(self, state: ClusterState) -> ClusterState:
         state = edits.etcd_down(state, self.host)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from pawl.model.actions.action import Action
+from pawl.model.names import Name, OptionalVersion, VersionText
 
 LAST = "landed"
 """The gate of the soak after the last nodes: there is nothing behind it to hold."""
@@ -22,11 +23,11 @@ class Guarded(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     later one) on each host of `new`, and on none of `held_back` yet. `acting_as`: API servers of
     `new` still emulate this minor, and that is what is held back."""
 
-    component: str
-    version: str
-    new: tuple[str, ...] = ()
-    held_back: tuple[str, ...] = ()
-    acting_as: str = ""
+    component: Name
+    version: VersionText
+    new: tuple[Name, ...] = ()
+    held_back: tuple[Name, ...] = ()
+    acting_as: OptionalVersion = ""
 
 
 class Gate(Action, frozen=True, kw_only=True):

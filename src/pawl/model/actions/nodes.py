@@ -10,6 +10,7 @@ from pawl.model.actions.action import Action, AddMachine, Swap, every, places, u
 from pawl.model.binaries import Place
 from pawl.model.facts import edits, marks
 from pawl.model.facts.cluster import ClusterState, Host, Node
+from pawl.model.names import Name, OptionalName, OptionalVersion, VersionText
 from pawl.model.version import Minor, arrived
 
 _OUR_CORDON = marks.OWNER_PREFIX + "projected"
@@ -49,7 +50,7 @@ class CloseNodes(Action, frozen=True, kw_only=True, tag="close-nodes"):
 
     SECONDS = 0.5
 
-    nodes: tuple[str, ...]
+    nodes: tuple[Name, ...]
 
     def reached(self, state: ClusterState) -> bool | None:
         if unread(state, "nodes"):
@@ -68,7 +69,7 @@ class OpenNodes(Action, frozen=True, kw_only=True, tag="open-nodes"):
 
     SECONDS = 0.5
 
-    nodes: tuple[str, ...]
+    nodes: tuple[Name, ...]
 
     def reached(self, state: ClusterState) -> bool | None:
         if unread(state, "nodes"):
@@ -91,10 +92,10 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
     BESIDE_PODS = 1.0
     LASTS = True
 
-    node: str
-    machine: str
-    successor: str = ""
-    source: str = ""
+    node: Name
+    machine: Name
+    successor: OptionalName = ""
+    source: OptionalVersion = ""
 
     @property
     def touches(self) -> tuple[str, ...]:
@@ -126,11 +127,11 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
     # More, where an API server restarts with the kubelet: such steps took 34 and 35 s without pods.
     API_SERVER_RESTARTS = 30.0
 
-    node: str
-    source: str
-    target: str
+    node: Name
+    source: OptionalVersion
+    target: VersionText
     drain: bool = True
-    restarts: tuple[str, ...] = ()
+    restarts: tuple[Name, ...] = ()
     kubeadm: Literal["", "apply", "node"] = ""
 
     @property

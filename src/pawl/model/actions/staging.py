@@ -8,6 +8,7 @@ from pawl.model.actions.action import Action, places
 from pawl.model.binaries import Binaries, Place, approved
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import ClusterState
+from pawl.model.names import Name, VersionText
 
 
 class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
@@ -17,9 +18,9 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
     SECONDS = 3.0  # upload of 20-130 MB, a checksum and the question on the host
     ALWAYS = True
 
-    host: str
-    component: str
-    version: str
+    host: Name
+    component: Name
+    version: VersionText
 
     def lies_there(self, state: ClusterState, binaries: Collection[Binaries]) -> bool:
         """Return whether the very files of the plan lie there; a directory with the version's name

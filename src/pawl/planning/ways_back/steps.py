@@ -34,7 +34,7 @@ from pawl.model.actions import (
 from pawl.model.actions.etcd_member import SwapMember
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan, Step, Target
+from pawl.model.plan import Origin, Plan, Step, Target
 from pawl.model.settings.config import Config
 from pawl.model.version import Version
 from pawl.planning import add_ons as plan_add_ons
@@ -64,7 +64,8 @@ def plan_back(
     changed = _changed_after(plan, view, state, kept)
     if closed := [back.exit.how for _, back in changed if back.closed]:
         raise Refused(list(dict.fromkeys(closed)))
-    found = _plan(plan, [a for step, _ in changed for a in _apart(step.action)], state, config)
+    actions = [a for step, _ in changed for a in _apart(step.action)]
+    found = _plan(plan, Origin(run=view.run, kept=kept), actions, state, config)
     if found is None:
         raise Refused(
             [
@@ -90,7 +91,7 @@ def plan_before_restore(
         for action in _apart(step.action)
         if not isinstance(action, SwapMember)
     ]
-    return _plan(plan, actions, state, config, restored)
+    return _plan(plan, Origin(run=view.run, kept=kept), actions, state, config, restored)
 
 
 def _apart(action: AnyAction) -> tuple[AnyAction, ...]:
@@ -110,6 +111,7 @@ def _changed_after(
 
 def _plan(
     plan: Plan,
+    origin: Origin,
     actions: list[AnyAction],
     state: ClusterState,
     config: Config,
@@ -149,6 +151,7 @@ def _plan(
         cluster=plan.cluster,
         target=draft.target,
         source=source_of(state),
+        origin=origin,
         pace=config.policy.pace,
         binaries=plan.binaries,
         graceful_stops=draft.graceful_stops,

@@ -1,0 +1,27 @@
+"""`OwnPlans` as a directory with one empty file for each key."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+
+class OwnPlanFiles:
+    """Ignores write errors: without a key, pawl verifies the plan by planning again."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def __contains__(self, key: str, /) -> bool:
+        return os.path.exists(self._directory / key)
+
+    def add(self, key: str, /) -> None:
+        with suppress(OSError):
+            self._directory.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._directory.mkdir(mode=0o700, exist_ok=True)
+            (self._directory / key).touch(mode=0o600)
+
+    def discard(self, key: str, /) -> None:
+        with suppress(OSError):
+            (self._directory / key).unlink()

@@ -1,0 +1,41 @@
+"""Remember which plans this machine has made, so that it need not plan again to verify them."""
+
+from __future__ import annotations
+
+import hashlib
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import asdict
+
+from pawl.app.cluster import Cluster
+from pawl.compat.app import waivers
+from pawl.model.plan import Plan, digest_of
+from pawl.model.settings.config import Config
+from pawl.model.settings.policy import PolicyConfig
+
+
+def remember(cluster: Cluster, plan: Plan) -> None:
+    """Record that this machine's planner produced the plan with the current configuration."""
+    cluster.own_plans.add(_key(cluster.config, plan))
+
+
+def forget(cluster: Cluster, plan: Plan) -> None:
+    cluster.own_plans.discard(_key(cluster.config, plan))
+
+
+def is_own(cluster: Cluster, plan: Plan) -> bool:
+    """Return whether the plan was remembered, and pawl.yaml and the waivers are unchanged."""
+    return _key(cluster.config, plan) in cluster.own_plans
+
+
+def _key(config: Config, plan: Plan) -> str:
+    """Hash the plan with the planner's settings, except those that a fleet.yaml adds for a run."""
+    policy = {name: getattr(config.policy, name) for name in PolicyConfig.__struct_fields__}
+    policy |= {"window": (), "freeze": (), "approvals": sorted({"plan", *config.policy.approvals})}
+    inputs = (
+        digest_of(plan),
+        asdict(config) | {"policy": policy, "page": None},
+        waivers.load_if_there(Path(config.findings.waivers)) if plan.waivers else (),
+    )
+    return hashlib.sha256(msgspec.json.encode(inputs, order="sorted")).hexdigest()

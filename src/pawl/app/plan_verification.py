@@ -1,0 +1,112 @@
+"""Verify that this machine's planner and pawl.yaml produce a stored plan, before it is executed.
+
+A digest proves that a plan is intact, but not who made it: anyone who can write to the journal or
+hand in a plan file can compute one. So pawl plans again for the same target and compares the two
+plans. It skips this for a plan that this machine made itself (`own_plans`), and for a run in
+progress, which was verified when it started (`engine.plan_records`).
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from pawl.app import own_plans
+from pawl.app.cluster import Cluster
+from pawl.app.plan import Goal, plan_with_state
+from pawl.app.ways_back import take, ways_back
+from pawl.compat.app import waivers
+from pawl.engine import plan_records
+from pawl.model.errors import Refused
+from pawl.model.facts.cluster import ClusterState
+from pawl.model.plan import Plan
+from pawl.model.text import line
+from pawl.model.version import Version
+from pawl.planning.as_planned import as_planned
+from pawl.rules.plan_comparison import differences
+
+CODE = "PAWL-P001"
+SHOWN = 3
+"""The number of differences that a refusal lists."""
+
+
+async def executable(cluster: Cluster, plan: Plan, *, aborting: bool = False) -> Plan:
+    """Return the plan to execute, after verifying it.
+
+    Args:
+        cluster: The cluster whose planner and configuration are trusted.
+        plan: The stored plan.
+        aborting: Whether the run only has to end. An unverified plan is then returned without its
+            steps, so that a forged run can be aborted.
+
+    Raises:
+        Refused: This machine would not produce the plan.
+    """
+    if own_plans.is_own(cluster, plan):
+        return plan
+    recorded = await plan_records.read(cluster, plan)
+    if "running" in recorded or (aborting and recorded):
+        return plan
+    if aborting:
+        source = replace(plan.source, members={}, disks={})
+        return Plan(cluster=plan.cluster, target=plan.target, source=source, digest=plan.digest)
+    replan = _replan_rollback if plan.goes_back else _replan_upgrade
+    try:
+        own, state = await replan(cluster, plan)
+    except Refused as refused:
+        summary = (
+            f"{CODE} plan {plan.digest[:12]}: cannot be verified, because this machine's planner "
+            "refuses its target now. Fix the following, then repeat `pawl run`."
+        )
+        raise Refused([summary, *refused.reasons]) from None
+    if len(own.steps) == 1:  # the cluster has reached the target; only the final check is left
+        return replace(own, digest=plan.digest)
+    accepted = waivers.load_if_there(Path(cluster.config.findings.waivers)).by_code
+    if found := differences(plan, own, state, accepted):
+        command = "pawl rollback" if plan.goes_back else f"pawl plan {plan.target.options}".strip()
+        reason = (
+            f"{CODE} plan {plan.digest[:12]}: this machine's planner and pawl.yaml produce a "
+            f"different plan. {' '.join(found[:SHOWN])} The cluster or the configuration has "
+            f"changed since the plan was made, or it was edited. Make a new plan with `{command}`."
+        )
+        raise Refused([line(reason)])
+    return plan
+
+
+async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:
+    """Plan for the stored target. Checks that the stored plan left out are made nevertheless."""
+    target = stored.target
+    nothing = ClusterState(cluster=stored.cluster, taken_at=0.0)
+    installed = {p.version for step in stored.steps for p in step.action.installs(nothing)}
+    try:
+        releases = {str(v.minor_line): str(v) for v in sorted(map(Version.parse, installed))}
+    except ValueError as error:
+        raise Refused([f"{error}."]) from error
+    goal = Goal(
+        kubernetes=target.kubernetes,
+        etcd=target.etcd,
+        strategies={
+            "etcd": target.etcd_strategy,
+            "control-plane": target.control_plane_strategy,
+            "nodes": target.node_strategy,
+        },
+        only=target.only,
+        pool=target.pool,
+        single_step=not target.two_step,
+        releases=releases,
+    )
+    return await plan_with_state(cluster, goal, as_of=stored.source)
+
+
+async def _replan_rollback(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:
+    """Plan the rollback of the same run to the same step."""
+    origin = stored.origin
+    if origin is None or origin.run not in cluster.journal.runs():
+        raise Refused(["It is a rollback, but not of a run in the journal."])
+    found = await ways_back(cluster, origin.run)
+    found = replace(found, state=as_planned(found.state, stored.source))
+    own = (await take(found, cluster, origin.kept)).plan
+    if own is None:
+        raise Refused(["Only a snapshot restore can roll back to this step now."])
+    return own, found.state

@@ -1,0 +1,123 @@
+"""Compare a stored plan with the plan that this machine's planner produces for the same target.
+
+Every field must be equal, including fields that are added later, unless `_comparable` exempts it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import zip_longest
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from pawl.model.accept import Waiver
+from pawl.model.binaries import Binaries, Place, approved
+from pawl.model.dates import iso_date
+from pawl.model.facts.cluster import ClusterState
+from pawl.model.plan import Exit, Plan, Source, Step
+
+
+def differences(
+    stored: Plan, own: Plan, state: ClusterState, waivers: Sequence[Waiver]
+) -> list[str]:
+    """Return one sentence for each way in which `stored` would act differently from `own`.
+
+    Args:
+        stored: The untrusted plan.
+        own: The plan that this machine has just made for the same target.
+        state: The live cluster state.
+        waivers: The waivers in this machine's waiver file.
+    """
+    one, other = _comparable(stored), _comparable(own)
+    found = [f"Its `{name}` differs." for name in _unequal(one, other) if name != "steps"]
+    found += _first_step_difference(one.steps, other.steps)
+    found += _checksum_differences(stored, own, state)
+    found += _waiver_differences(stored, own, waivers)
+    return list(dict.fromkeys(found))
+
+
+def _comparable(plan: Plan) -> Plan:
+    """Return the plan without the fields that need not be equal.
+
+    Descriptions, estimates and findings are only displayed. `binaries` and waivers have their own
+    comparisons below. `temporary_changes` depends on where pods run, and it only narrows what the
+    drain itself finds necessary.
+    """
+    no_exit = Exit(name="", how="")
+    steps = tuple(
+        replace(s, why="", risk="", disruption="", seconds=0.0, seconds_from="table", exit=no_exit)
+        for s in plan.steps
+    )
+    source = Source(
+        taken_at=0.0,
+        fingerprint="",
+        versions=plan.source.versions,
+        members=plan.source.members,
+        disks=plan.source.disks,
+    )
+    return replace(
+        plan,
+        cluster="",  # compared with pawl.yaml before a run
+        source=source,
+        findings=(),
+        waivers=(),
+        notes=(),
+        asked=(),
+        left_out=(),
+        temporary_changes=(),
+        binaries=(),
+        steps=steps,
+        digest="",
+    )
+
+
+def _unequal(one: Struct, other: Struct) -> list[str]:
+    return [name for name in one.__struct_fields__ if getattr(one, name) != getattr(other, name)]
+
+
+def _first_step_difference(stored: Sequence[Step], own: Sequence[Step]) -> list[str]:
+    stored_ids, own_ids = [s.id for s in stored], [s.id for s in own]
+    if missing := [name for name in own_ids if name not in stored_ids]:
+        return [f"It lacks the step {missing[0]}."]
+    for step, expected in zip_longest(stored, own):
+        if expected is None or step.id not in own_ids:
+            return [f"It has the additional step {step.id!r}."]
+        if step.id != expected.id:
+            return [f"Its step {step.id} comes too early."]
+        if fields := _unequal(step, expected):
+            return [f"Its step {step.id} differs in `{fields[0]}`."]
+    return []
+
+
+def _checksum_differences(stored: Plan, own: Plan, state: ClusterState) -> Iterator[str]:
+    """Yield the releases with other checksums than the artifact source or the host reports."""
+    needed = [p for step in own.steps for p in step.action.installs(state)]
+    needed += [p for row in own.binaries for p in _places(row)]
+    wrong = [p for p in needed if approved(stored.binaries, p) != approved(own.binaries, p)]
+    for row in stored.binaries:
+        for place in _places(row):
+            on_host = state.installed(place.host, place.component).ready.get(place.version)
+            if row not in own.binaries and row.files not in (
+                approved(own.binaries, place),
+                on_host,
+            ):
+                wrong.append(place)
+    for place in wrong:
+        yield f"Its checksums for {place.component} {place.version} differ."
+
+
+def _places(row: Binaries) -> list[Place]:
+    return [Place(host=h, component=row.component, version=row.version) for h in row.hosts or [""]]
+
+
+def _waiver_differences(stored: Plan, own: Plan, waivers: Sequence[Waiver]) -> Iterator[str]:
+    """Yield the findings that `stored` waives and this machine does not."""
+    current = [w for w in waivers if w.expires >= iso_date(own.source.taken_at)]
+    for found in stored.findings:
+        covered = own.accepts(found.code, found.subject) or any(w.covers(found) for w in current)
+        if found.waived and not covered:
+            yield f"It waives {found.code!r} for {found.subject}, and the waiver file does not."
+    for waiver in stored.waivers:
+        if waiver not in waivers:
+            yield f"Its waiver of {waiver.code!r} is not in the waiver file."

@@ -1,0 +1,228 @@
+"""A worker executes only the plans that its own planner and its own pawl.yaml produce.
+
+Each `cluster.session()` is another machine: it shares the journal and nothing else.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from harness import Crash, Watch, planned, versions, virtual
+from msgspec.structs import replace
+
+from pawl.app.orders import approve
+from pawl.app.plan import Goal, plan
+from pawl.app.progress import Result
+from pawl.app.rollback import find_back, go_back
+from pawl.app.run import abort, run
+from pawl.model.accept import Waiver
+from pawl.model.actions import BackupEtcd, Preflight, Soak, SwapEtcdMember
+from pawl.model.errors import Refused
+from pawl.model.events import RunStarted, StepStarted
+from pawl.model.findings import finding
+from pawl.model.graceful_stop import GracefulStop
+from pawl.model.plan import Plan, Step, Target
+from pawl.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.rules.approvals import asked
+from pawl.simulator.cluster import SimCluster
+
+POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))
+ETCD = Goal(etcd="3.6.14", only=("etcd",))
+EVERYTHING = Goal(kubernetes="1.37.0", etcd="3.6.14")
+
+
+def new_cluster(**options: Any) -> SimCluster:
+    return SimCluster(policy=POLICY, elections=None, **options)
+
+
+async def run_elsewhere(cluster: SimCluster, stored: Plan, **options: Any) -> Result:
+    worker = cluster.session()
+    worker.journal.save_plan(stored)
+    approve(worker, stored, *asked(stored), by="anyone")
+    return await run(worker, stored.digest, wait=False, **options)
+
+
+def edit_steps(made: Plan, kind: type, edit: Callable[[Any], Step]) -> Plan:
+    steps = (edit(s) if isinstance(s.action, kind) else s for s in made.steps)
+    return replace(made, steps=tuple(steps))
+
+
+def without(made: Plan, kind: type) -> Plan:
+    gone = {s.id for s in made.steps if isinstance(s.action, kind)}
+    kept = (s for s in made.steps if s.id not in gone)
+    return replace(
+        made, steps=tuple(replace(s, after=tuple(sorted({*s.after} - gone))) for s in kept)
+    )
+
+
+def other_checksums(made: Plan, *, released: bool) -> Plan:
+    rows = (
+        replace(b, files=dict.fromkeys(b.files, "0" * 64)) if b.released == released else b
+        for b in made.binaries
+    )
+    return replace(made, binaries=tuple(rows))
+
+
+WAIVED = replace(finding("W105", "pod shop/db", "is bare", ""), waived="waived by nobody")
+FORGERIES: dict[str, Callable[[Plan], Plan]] = {
+    "flags": lambda p: replace(p, graceful_stops={"cp-1": GracefulStop(flags=("--profiling=1",))}),
+    "no backup": lambda p: without(p, BackupEtcd),
+    "no soak": lambda p: without(p, Soak),
+    "no preflight": lambda p: without(p, Preflight),
+    "short soak": lambda p: edit_steps(
+        p, Soak, lambda s: replace(s, action=replace(s.action, seconds=0.0))
+    ),
+    "no approvals": lambda p: edit_steps(p, object, lambda s: replace(s, approval="")),
+    "all at once": lambda p: edit_steps(p, SwapEtcdMember, lambda s: replace(s, after=())),
+    "repeated step": lambda p: replace(p, steps=(*p.steps, p.steps[1])),
+    "posing as a rollback": lambda p: replace(p, steps=(replace(p.steps[1], id="back/x"),)),
+    "new checksums": lambda p: other_checksums(p, released=True),
+    "old checksums": lambda p: other_checksums(p, released=False),
+    "additional checksums": lambda p: replace(
+        p, binaries=(*p.binaries, replace(p.binaries[0], version="9.9.9", files={"etcdutl": "0"}))
+    ),
+    "pace": lambda p: replace(p, pace=replace(p.pace, **{p.pace.__struct_fields__[0]: 99})),
+    "waived finding": lambda p: replace(p, findings=(*p.findings, WAIVED)),
+    "waiver": lambda p: replace(
+        p, waivers=(Waiver(code="PAWL-W105", owner="x", expires="2099-01-01", reason="x"),)
+    ),
+    "member ids": lambda p: replace(p, source=replace(p.source, members={})),
+}
+
+
+@virtual
+async def test_forged_plans_are_refused_before_anything_changes() -> None:
+    cluster = new_cluster()
+    made = await plan(cluster.session(), EVERYTHING)
+    for name, forge in FORGERIES.items():
+        with pytest.raises(Refused, match="PAWL-P001"):
+            await run_elsewhere(cluster, forge(made).sealed())
+        assert (cluster.world.changes, cluster.journal.runs()) == ([], ()), name
+
+
+@pytest.mark.parametrize("same_machine", [True, False])
+@virtual
+async def test_plan_made_with_a_laxer_policy_is_refused(same_machine: bool) -> None:
+    cluster = new_cluster()
+    lax = cluster.session()
+    lax.config = replace(cluster.config, policy=replace(POLICY, approvals=("plan",)))
+    made = await plan(lax, ETCD)
+    approve(lax, made, by="ana")
+    worker = lax if same_machine else cluster.session()
+    worker.config = cluster.config
+    with pytest.raises(Refused, match="differs in `approval`"):
+        await run(worker, made.digest)
+
+
+@pytest.mark.parametrize("kubeadm", [False, True])
+@virtual
+async def test_plan_from_another_machine_runs_after_harmless_drift(kubeadm: bool) -> None:
+    cluster = new_cluster(kubeadm=kubeadm)
+    made = await plan(cluster.session(), EVERYTHING)
+    world = cluster.world
+    world.etcd.lead(sorted(world.etcd.members)[1])
+    world.nodes["worker-1"].unschedulable = True
+    await cluster.session().clock.sleep(30.0)
+    assert [s.id for s in (await plan(cluster.session(), EVERYTHING)).steps] != [
+        s.id for s in made.steps
+    ]
+    assert (await run_elsewhere(cluster, made)).done
+
+
+@virtual
+async def test_plan_runs_after_a_node_has_joined() -> None:
+    goal = Goal(kubernetes="1.37.0")
+    made = await plan(new_cluster(workers=2).session(), goal)
+    assert (await run_elsewhere(new_cluster(workers=3), made)).done
+
+
+@virtual
+async def test_plan_without_evidence_runs_if_its_steps_are_the_same() -> None:
+    cluster = new_cluster(kubeadm=True)
+    made = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    assert (await run_elsewhere(cluster, made)).done
+
+
+async def crashed(cluster: SimCluster, goal: Goal = ETCD, effect: int = 6) -> Plan:
+    made = await plan(cluster.session(), goal)
+    with pytest.raises(Crash):
+        await run_elsewhere(cluster, made, hook=Watch(effect, "after"))
+    return made
+
+
+@virtual
+async def test_run_resumes_elsewhere_after_a_forged_plan_was_put_into_its_journal() -> None:
+    cluster = new_cluster()
+    made = await crashed(cluster)
+    (run_id,), forged = cluster.journal.runs(), without(made, Soak).sealed()
+    cluster.journal.save_plan(forged)
+    cluster.journal.append(RunStarted(at=0.0, run=run_id, plan=forged.digest, operator="x"))
+    with pytest.raises(Refused, match="PAWL-P001"):
+        await run(cluster.session(), run_id, wait=False)
+    with pytest.raises(Refused, match="PAWL-P001"):
+        await find_back(cluster.session(), run_id)
+    assert (await run(cluster.session(), made.digest, wait=False)).done
+    assert versions(cluster)["etcd"] == {"3.6.14"}
+
+
+@virtual
+async def test_abort_of_a_forged_run_executes_none_of_its_steps() -> None:
+    cluster = new_cluster()
+    forged = without(await plan(cluster.session(), ETCD), Soak).sealed()
+    cluster.journal.save_plan(forged)
+    cluster.journal.append(RunStarted(at=0.0, run="forged", plan=forged.digest, operator="x"))
+    for step in forged.steps:
+        cluster.journal.append(StepStarted(at=0.0, run="forged", step=step.id, attempt=1))
+    assert (await abort(cluster.session(), "forged", by="ana")).aborted
+    assert cluster.world.changes == []
+    with pytest.raises(Refused, match="PAWL-P001"):
+        await run_elsewhere(cluster, forged)
+
+
+@virtual
+async def test_record_on_a_worker_node_is_not_trusted() -> None:
+    cluster = new_cluster()
+    forged = without(await plan(cluster.session(), ETCD), Soak).sealed()
+    cluster.world.hosts["worker-1"].plans[cluster.world.epoch_file, forged.digest] = "running"
+    with pytest.raises(Refused, match="PAWL-P001"):
+        await run_elsewhere(cluster, forged)
+
+
+@virtual
+async def test_stored_rollback_plan_is_verified() -> None:
+    cluster = new_cluster()
+    made = await plan(cluster.session(), ETCD)
+    approve(cluster.session(), made, by="ana")
+    await run(cluster.session(), made.digest, wait=False)  # up to the point of no return
+    back = (await find_back(cluster.session())).taken.plan
+    assert back is not None
+    for forged in (without(back, BackupEtcd), other_checksums(back, released=False)):
+        with pytest.raises(Refused, match="PAWL-P001"):
+            await run_elsewhere(cluster, forged.sealed())
+    cluster.world.etcd.lead("etcd-3")
+    await cluster.session().clock.sleep(30.0)
+    assert (await run_elsewhere(cluster, back)).done
+    assert versions(cluster)["etcd"] == {"3.5.33"}
+
+
+@pytest.mark.parametrize("end", ["abort", "rollback", "done"])
+@virtual
+async def test_approvals_end_with_their_run(end: str) -> None:
+    cluster = new_cluster()
+    made, session = await crashed(cluster), cluster.session()
+    (run_id,) = cluster.journal.runs()
+    if end == "abort":
+        await abort(session, by="ana")
+    elif end == "done":
+        assert (await run(session, run_id)).done
+    else:
+        back = (await find_back(session)).taken.plan
+        assert back is not None
+        assert (await go_back(session, run_id, back, by="ana")).done
+    runs = cluster.journal.runs()
+    again = (await run(session, made.digest, wait=False)).ended
+    assert again is not None
+    assert "needs an approval" in again.why
+    assert cluster.journal.runs() == runs
