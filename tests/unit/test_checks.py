@@ -27,6 +27,7 @@ from pawl.model.facts.cluster import (
     Webhook,
     Workload,
 )
+from pawl.model.facts.etcd_settings import EtcdSettings, Setting
 from pawl.model.findings import Severity
 from pawl.model.plan import Target
 from pawl.model.settings.add_ons import AddOnConfig
@@ -196,6 +197,8 @@ CP_REPLACE = replace(GOAL, control_plane_strategy="replace")
 NODE_REPLACE = replace(GOAL, node_strategy="replace")
 
 B, W = Severity.BLOCKER, Severity.WARNING
+NAME = Setting(name="--name", value="a")
+NAME_VARIABLE = replace(NAME, source="environment")
 CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E001", B, member(healthy=False), GOAL),
     ("E002", B, member(version=None), GOAL),
@@ -208,6 +211,9 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E007", B, member(db_size=2_000_000_000), GOAL),
     ("E008", W, sized(members=2), GOAL),
     ("E025", W, sized(etcd="3.5.9"), replace(GOAL, etcd="")),
+    ("E028", B, part("etcd-1", "etcd", settings=EtcdSettings(given=(NAME, NAME_VARIABLE))), GOAL),
+    ("E029", B, part("etcd-1", "etcd", settings=EtcdSettings(error="it is missing")), GOAL),
+    ("E030", B, part("etcd-1", "etcd", pod=True, settings=EtcdSettings(given=(NAME,))), GOAL),
     ("E009", W, sized(members=1), GOAL),
     ("E010", W, sized(etcd="3.5.25"), GOAL),
     ("E011", B, sized(), replace(GOAL, etcd="3.6.4")),

@@ -356,9 +356,7 @@ def test_kubeadm_with_etcd_on_machines_of_its_own() -> None:
     ("etcd", "said"),
     [
         (unit("etcd", "/opt/run-etcd", "/etc/e"), "etcd.service.: it starts /opt/run-etcd, and"),
-        (unit("etcd", "/usr/bin/etcd --name=a", "/etc/e"), "reads flags from one such file"),
-        (unit("etcd", "/usr/bin/etcd --name=a"), "ExecStart=/usr/bin/etcd [$]FLAGS`"),
-        (unit("etcd", "/usr/bin/etcd $A $B", "/etc/e"), "which of A, B holds its flags"),
+        (unit("etcd", "/usr/bin/etcd", "/etc/e"), "etcd runs in different ways"),
     ],
 )
 def test_units_beside_static_pods_that_pawl_does_not_understand(
@@ -369,6 +367,21 @@ def test_units_beside_static_pods_that_pawl_does_not_understand(
     with pytest.raises(Refused, match=said) as refused:
         draft(survey)
     assert any("pawl scan" in reason for reason in refused.value.reasons)
+
+
+@pytest.mark.parametrize(
+    "etcd",
+    [
+        unit("etcd", "/usr/local/bin/etcd --name=a", "/etc/e"),
+        unit("etcd", "/usr/local/bin/etcd --config-file /etc/etcd.yml"),
+        unit("etcd", "/usr/local/bin/etcd $A $B", "/etc/e"),
+    ],
+)
+def test_etcd_members_may_take_their_settings_from_different_sources(etcd: ProgramSeen) -> None:
+    members = {"10.0.0.31": host("etcd-1", etcd), "10.0.0.32": host("etcd-2", KUBESPRAY_ETCD)}
+    data, _ = written(cluster((apiserver(EXTERNAL), *map(pod, CONTROL[1:])), BALANCER | members))
+    assert data["layout"]["programs"] == {"etcd": {"file": "/usr/local/bin/etcd"}}
+    assert "data_dir" not in data["etcd"]
 
 
 def test_kubelets_of_different_origin_are_refused() -> None:

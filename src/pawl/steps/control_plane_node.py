@@ -56,7 +56,7 @@ async def swap_control_plane_node(action: SwapControlPlaneNode, ctx: Context) ->
         await kubelet_restart.end_pods(ctx, host, action.restarts)
         wanted: dict[str, component.Flags] = {
             api_server.COMPONENT: partial(flags.with_emulation, minor=""),
-            "etcd": partial(etcd_flags.next_start, etcd_target, members),
+            "etcd": partial(etcd_flags.next_start, etcd_target, members, etcd=etcd),
         }
         await _choose(ctx, action, {c.component: c.target for c in action.changes}, wanted)
 

@@ -110,7 +110,7 @@ async def _swap(
     host = action.host
     stops = ("etcd", api_server.COMPONENT) if beside else ("etcd",)
     alone = beside and len(ctx.state.api_servers) == 1
-    in_use = ctx.state.installed(host, "etcd").flags
+    etcd = ctx.state.installed(host, "etcd")
     await component.perform(
         ctx,
         component.Swap(
@@ -118,8 +118,8 @@ async def _swap(
             component="etcd",
             source=action.source,
             target=action.target,
-            flags=partial(etcd_flags.next_start, action.target, ctx.state.members),
-            flags_before=partial(etcd_flags.as_before, action.source, in_use),
+            flags=partial(etcd_flags.next_start, action.target, ctx.state.members, etcd=etcd),
+            flags_before=partial(etcd_flags.as_before, action.source, etcd.flags),
             runs=partial(runs, host, action.target),
             healthy=partial(healthy_at, host, action.target),
             healthy_before=partial(healthy_at, host, action.source),

@@ -40,7 +40,7 @@ async def stage_binaries(action: StageBinaries, ctx: Context) -> str:
     host = await lay(ctx, place)
     in_use = host.of(action.component).flags
     if action.component == "etcd":
-        in_use = etcd_flags.next_start(action.version, ctx.state.members, in_use)
+        in_use = etcd_flags.for_validation(action.version, ctx.state.members, host.of("etcd"))
     more = ctx.plan.graceful_stops.get(action.host) if action.component == API_SERVER else None
     later = flags.with_absent(in_use, more.flags if more else ())
     wanted = {in_use, flags.with_emulation(later, _emulate(action, ctx))}

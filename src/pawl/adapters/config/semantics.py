@@ -211,6 +211,8 @@ def _program(where: str, name: str, program: object) -> Iterator[str]:
         given = program.get(key)
         if isinstance(given, str) and not given.startswith("/"):
             yield f"{where}.{key}: `{given}` is a path on the hosts and must start with /"
+    if name != "etcd" and "flags" not in program:
+        yield f"{where}.flags: is missing; set it to the unit's EnvironmentFile"
     file = program.get("file")
     if isinstance(file, str) and posixpath.basename(file) != name:
         yield f"{where}.file: `{file}` is another program; it must end in /{name}"

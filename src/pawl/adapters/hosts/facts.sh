@@ -4,6 +4,7 @@
 # usage: sh -s -- ROOT EPOCH_FILE DISKS CERTIFICATES ETCD_DATA TASKS IMAGES COMPONENT UNIT FLAGS_FILE PROGRAM [COMPONENT ...]
 # A component without a UNIT is a static pod, and FLAGS_FILE its manifest. PROGRAM is the plain file that
 # the unit starts, "" where it starts what a link or a package has put there.
+# ETCD_DATA: etcd's member directory, then one line "SETTING<TAB>PATH" for each file that etcd reads.
 # DISKS: paths with a colon between, "" for none. CERTIFICATES: yes, or no to leave them out, which
 # spares the host most of the work. TASKS and IMAGES: what "tasks" and "in-use" told, where the containers and the
 # images of then are known.
@@ -82,6 +83,19 @@ asked() { # COMPONENT FLAGS_FILE: the server in the kubeconfig that its flags na
 	say asks "$1" "$(tr -d "\"'," 2>/dev/null <"${named:-/etc/kubernetes/kubelet.conf}" | sed -n 's/^[ {-]*server: *//p' | head -n 1)"
 }
 
+etcd_paths() {
+	places=/
+	printf '%s\n' "$etcd_data" | {
+		IFS= read -r path
+		# Inode and birth of the member's data: the same for as long as it is the same disk.
+		say etcd-data "$(stat -c %i.%W -- "$path" 2>/dev/null)"
+		[ "$certificates" = no ] || while IFS=$tab read -r name path; do
+			needed etcd "$path"
+			case $name in *cert-file | *ca-file) certificate "$path" ;; esac
+		done
+	}
+}
+
 units='' links='' directories='' pods=''
 while [ $# -ge 4 ]; do
 	component=$1 unit=$2 flags=$3 program=$4
@@ -95,6 +109,7 @@ while [ $# -ge 4 ]; do
 		[ ! -e "$flags" ] || say placed "$component" "$(stat -c %Z -- "$flags")"
 		next=$epoch.stopped/$component/pod.yaml # what a start takes, by guard.sh
 		[ ! -e "$next" ] || [ "$flags" -nt "$next" ] || flags=$next
+		[ -e "$flags" ] || flags=/etc/kubernetes/pawl-restore/$component.yaml # stopped by an etcd restore
 	fi
 	case $component$flags in
 	kubelet*/kubeadm-flags.env) # workers have no static pods, but their kubelet is from a package too
@@ -104,8 +119,7 @@ while [ $# -ge 4 ]; do
 		say kubelet-package "${package#* }"
 		;;
 	esac
-	# Inode and birth of the member's data: the same for as long as it is the same disk.
-	[ "$component" = etcd ] && say etcd-data "$(stat -c %i.%W -- "$etcd_data/member" 2>/dev/null)"
+	[ "$component" != etcd ] || etcd_paths
 	[ -L "$root/$component/current" ] && links="$links $root/$component/current"
 	for version in "$root/$component"/*/; do
 		[ -d "$version" ] || continue
@@ -125,14 +139,13 @@ while [ $# -ge 4 ]; do
 	while IFS= read -r line || [ -n "$line" ]; do
 		say flags "$component" "$line"
 	done <"$flags"
-	[ "$certificates" = yes ] || continue
+	[ "$certificates" = yes ] && [ "$component" != etcd ] || continue
 	places=/
 	[ -n "$unit" ] || places=$(tr -d "\"'" <"$flags" | sed -n 's/^[ -]*path: *//p')
 	case $component in kubelet | kube-controller-manager | kube-scheduler) asked "$component" "$flags" ;; esac
 	# Paths of certificates and kubeconfigs are named by the flags themselves.
-	words "$flags" | sed -n "s/^[A-Za-z_]*=--/--/; s/^--\\([a-z-]*\\)=\\(\\/.*\\)/\\1$tab\\2/p; s/^ETCD_\\([A-Z_]*\\)=\\(\\/.*\\)/\\1$tab\\2/p" |
+	words "$flags" | sed -n "s/^[A-Za-z_]*=--/--/; s/^--\\([a-z-]*\\)=\\(\\/.*\\)/\\1$tab\\2/p" |
 		while IFS=$tab read -r name path; do
-			case $name in [A-Z]*) name=$(printf '%s' "$name" | tr A-Z_ a-z-) ;; esac
 			case $name in
 			bootstrap-kubeconfig) ;; # gone once the kubelet has its own
 			*kubeconfig | *key-file | *keyfile | *cert-file | *certfile | *ca-file | *cafile) needed "$component" "$path" ;;

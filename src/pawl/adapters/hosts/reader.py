@@ -19,9 +19,11 @@ from cryptography import x509
 from pawl.adapters.hosts import hashing
 from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
+from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.adapters.hosts.runtimes import flagsfile, pods
 from pawl.model.errors import Unreachable
 from pawl.model.facts.cluster import Certificate, Host, Installed, ProcessState, Sums
+from pawl.model.facts.etcd_settings import EtcdSettings
 from pawl.model.processors import in_go
 from pawl.model.settings.layout import COMPONENTS, CONTROL_PLANE, WORKER, LayoutConfig
 from pawl.model.settings.machines import HostConfig, Role
@@ -73,7 +75,7 @@ class HostReader:
     ) -> None:
         self._connections = connections
         self._layout = layout
-        self._disks = (*DISKS, etcd_data)
+        self._etcd = EtcdSettingsReader(connections, timeout)
         self._etcd_data = etcd_data
         self._timeout = timeout
         self._clock = clock
@@ -92,9 +94,12 @@ class HostReader:
         the space is read all the same.
         """
         brief = known is not None and known.reachable and not known.missing
+        settings = known.of("etcd").settings if known and brief else None
+        if "etcd" in host.roles and not brief:
+            settings = await self._etcd.read(host.name, self._layout)
         ran, before, answered = await self._connections.ask_timed(
             host.name,
-            ["/bin/sh", "-s", "--", *self._arguments(host, brief, disks)],
+            ["/bin/sh", "-s", "--", *self._arguments(host, brief, disks, settings)],
             timeout=self._timeout,
             stdin=SCRIPT,
             clock=self._clock,
@@ -107,9 +112,10 @@ class HostReader:
         out = self._with_pods(host.name, ran.out)
         with answer_of(host.name):  # in a thread: however long it takes, the Lease is renewed
             told = await asyncio.to_thread(parse, host, out, self._layout, before, answered)
+        told = _with_etcd_settings(told, settings)
         if known is None or not brief:
             return told
-        if told.boot_id != known.boot_id:
+        if told.boot_id != known.boot_id or _etcd_changed(known, told):
             return await self.read(host)
         return msgspec.structs.replace(
             told,
@@ -129,11 +135,17 @@ class HostReader:
         self._pods[host] = known
         return "".join(f"{k}\t{v}\n" for k, v in known.items() if k not in single) + out
 
-    def _arguments(self, host: HostConfig, brief: bool, disks: bool) -> list[str]:
+    def _arguments(
+        self, host: HostConfig, brief: bool, disks: bool, settings: EtcdSettings | None
+    ) -> list[str]:
+        etcd = settings or EtcdSettings()
+        member = etcd.member_dir or f"{self._etcd_data}/member"
+        paths = (*DISKS, *etcd.directories(self._etcd_data))
+        files = "".join(f"\n{name[2:]}\t{path}" for name, path in etcd.files.items())
         arguments = [self._layout.root, self._layout.epoch]
-        arguments += [":".join(self._disks) if disks or not brief else "", "no" if brief else "yes"]
+        arguments += [":".join(paths) if disks or not brief else "", "no" if brief else "yes"]
         known = self._pods.get(host.name, {}) if brief else {}
-        arguments += [self._etcd_data, known.get("tasks", ""), known.get("in-use", "")]
+        arguments += [member + files, known.get("tasks", ""), known.get("in-use", "")]
         for component in components_of(host.roles):
             arguments += [
                 component,
@@ -142,6 +154,19 @@ class HostReader:
                 self._layout.program_of(component),
             ]
         return arguments
+
+
+def _with_etcd_settings(host: Host, settings: EtcdSettings | None) -> Host:
+    installed = tuple(
+        msgspec.structs.replace(each, settings=settings) if each.component == "etcd" else each
+        for each in host.installed
+    )
+    return msgspec.structs.replace(host, installed=installed)
+
+
+def _etcd_changed(before: Host, after: Host) -> bool:
+    """Return whether etcd's settings must be read again because its flags were edited."""
+    return before.of("etcd").flags != after.of("etcd").flags
 
 
 def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after: float) -> Host:

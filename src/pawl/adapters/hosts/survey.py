@@ -11,6 +11,7 @@ import msgspec
 
 from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
+from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.model.errors import StepFailed, Unreachable
 from pawl.model.facts.flags import normal
@@ -30,7 +31,19 @@ async def survey(
     ran = await connections.run(host, argv, timeout=seconds, stdin=SCRIPT)
     if not ran.out.rstrip().endswith("\nend"):
         raise Unreachable(f"{host} did not finish telling what it runs: {ran.said[-300:]}")
-    return parse(host, ran.out)
+    seen, reader = parse(host, ran.out), EtcdSettingsReader(connections, seconds)
+
+    async def with_settings(program: ProgramSeen) -> ProgramSeen:
+        if program.component != "etcd":
+            return program
+        if program.unit:
+            settings = await reader.of_unit(host, program.unit)
+        else:
+            settings = await reader.of_pod(host, f"{seen.manifests}/etcd.yaml")
+        return msgspec.structs.replace(program, settings=settings)
+
+    programs = tuple([await with_settings(program) for program in seen.programs])
+    return msgspec.structs.replace(seen, programs=programs)
 
 
 def parse(host: str, out: str) -> HostSeen:

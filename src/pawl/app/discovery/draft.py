@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -14,7 +13,7 @@ from pawl.app.discovery.layout import layout_of
 from pawl.app.discovery.owners import HELPS
 from pawl.model.endpoints import host_and_port
 from pawl.model.errors import Refused
-from pawl.model.facts.survey import ProgramSeen, Survey
+from pawl.model.facts.survey import Survey
 from pawl.model.plural import some
 from pawl.model.settings.config import named
 from pawl.model.text import line
@@ -61,9 +60,9 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
             f"the API server on {host.name} asks etcd without a client certificate; pawl speaks "
             "only TLS to etcd"
         )
-    data, told = _common([m.runs("etcd") for m in hosts if "etcd" in m.roles], "--data-dir")
-    if told:
-        reasons.append(f"etcd keeps its data in different places: {told}; pawl knows one for all")
+    members = [p for m in hosts if "etcd" in m.roles and (p := m.runs("etcd"))]
+    directories = {p.settings.data_dir if p.settings else p.flag("--data-dir") for p in members}
+    data = directories.pop() if len(directories) == 1 else ""
     if reasons:
         raise Refused([*reasons, *HELPS])
     api, more, notes = balancer_of(survey, planes, balancer)
@@ -98,9 +97,3 @@ def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
         etcd_host=host.address,
         etcd_files=(files[0], files[1], files[2]),
     )
-
-
-def _common(programs: Sequence[ProgramSeen | None], flag: str) -> tuple[str, str]:
-    """Return the value that a flag has in all programs, and "" or the different ones."""
-    values = sorted({p.flag(flag) for p in programs if p})
-    return (values[0] if values else "", "" if len(values) < 2 else ", ".join(values))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -69,7 +70,12 @@ def _programs(
                 reasons.append(f"{where}: {error}")
                 continue
             ways.setdefault(repr(way), (machine.name, way))
-        if len(ways) > 1:
+        programs = {(way.get("file"), way.get("unit")) for _, way in ways.values()}
+        if component == "etcd" and len(ways) > 1 and len(programs) == 1:
+            # Only the sources of their settings differ. pawl reads those for each member.
+            _, way = next(iter(ways.values()))
+            found[component] = {key: way[key] for key in ("file", "unit") if key in way}
+        elif len(ways) > 1:
             told = ", ".join(
                 f"{way.get('file', 'as kubeadm has it')} on {name}" for name, way in ways.values()
             )
@@ -103,17 +109,33 @@ def _plain(program: ProgramSeen) -> dict[str, str]:
     file, variable = KUBEADM_FLAGS
     if file in program.files and variable in variables:  # kubeadm's own unit, without its package
         return {"file": start[0], "flags": file, "variable": variable, **unit}
+    if name == "etcd":
+        return {"file": start[0], **_editable_etcd_settings(program), **unit}
     if len(program.files) != 1 or any(not word.startswith("$") for word in start[1:]):
         raise ValueError(_in_one_file(program))
-    if not variables and name == "etcd":
-        variable = "ETCD_"
-    elif len(variables) == 1:
+    if len(variables) == 1:
         variable = variables[0]
     elif KUBESPRAY_ARGS in variables:
         variable = KUBESPRAY_ARGS
     else:
         raise ValueError(f"which of {', '.join(variables) or 'no variables'} holds its flags?")
     return {"file": start[0], "flags": program.files[0], "variable": variable, **unit}
+
+
+def _editable_etcd_settings(program: ProgramSeen) -> dict[str, str]:
+    """Return the environment file and variable in which pawl may edit etcd's settings.
+
+    pawl reads all of etcd's sources anyway, so a unit without such a file is supported too.
+    """
+    if len(program.files) != 1:
+        return {}
+    (file,) = program.files
+    variables = [word[1:] for word in program.start[1:] if re.fullmatch(r"\$\w+", word)]
+    holds_flags = program.settings is None or any(
+        s.source == "flag" and s.where == file for s in program.settings.given
+    )
+    variable = variables[0] if len(variables) == 1 and holds_flags else "ETCD_"
+    return {"flags": file, "variable": variable}
 
 
 def _in_one_file(program: ProgramSeen) -> str:

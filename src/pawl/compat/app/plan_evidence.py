@@ -384,6 +384,6 @@ async def ask_staged(
                 if host.reachable and version and ready and it.chosen not in ("", version):
                     in_use = it.flags
                     if component == "etcd":
-                        in_use = etcd_flags.next_start(version, state.members, in_use)
+                        in_use = etcd_flags.for_validation(version, state.members, it)
                     group.start_soon(one, host.name, component, version, in_use)
     return tuple(sorted(found, key=_order))

@@ -30,8 +30,6 @@ class Component(msgspec.Struct, frozen=True, kw_only=True):
 
 def components(node: Node, path: str) -> tuple[Component, ...]:
     """Return the Kubernetes components that the manifest runs, without other containers."""
-    volumes = (node.get("spec", "volumes") or _NOTHING).items()
-    hosts = {v.text("name"): v.text("hostPath", "path") for v in volumes}
     found: list[Component] = []
     for container in (node.get("spec", "containers") or _NOTHING).items():
         words: list[Token] = [
@@ -56,13 +54,16 @@ def components(node: Node, path: str) -> tuple[Component, ...]:
                         for item in (container.get("env") or _NOTHING).items()
                         if tells(item.text("name"))
                     ),
-                    mounts=_mounts(container, hosts),
+                    mounts=mounts_of(node, container),
                 )
             )
     return tuple(found)
 
 
-def _mounts(container: Node, hosts: Mapping[str, str]) -> dict[str, str]:
+def mounts_of(pod: Node, container: Node) -> dict[str, str]:
+    """Return a container's mounts as host paths by container path; "" for other volume types."""
+    volumes = (pod.get("spec", "volumes") or _NOTHING).items()
+    hosts = {v.text("name"): v.text("hostPath", "path") for v in volumes}
     found: dict[str, str] = {}
     for mount in (container.get("volumeMounts") or _NOTHING).items():
         host = "" if mount.text("subPathExpr") else hosts.get(mount.text("name"), "")

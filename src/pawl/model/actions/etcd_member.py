@@ -71,8 +71,8 @@ class SwapEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-membe
         return edits.etcd_down(state, self.host)
 
     def after(self, state: ClusterState) -> ClusterState:
-        in_use = state.installed(self.host, "etcd").flags
-        wanted = etcd_flags.next_start(self.target, state.members, in_use)
+        etcd = state.installed(self.host, "etcd")
+        wanted = etcd_flags.next_start(self.target, state.members, etcd.flags, etcd)
         return edits.installed(super().after(state), self.host, "etcd", flags=wanted)
 
 

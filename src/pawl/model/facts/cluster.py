@@ -13,6 +13,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import force_setattr
 
+from pawl.model.facts.etcd_settings import EtcdSettings, Setting, Source
 from pawl.model.text import line
 
 CONTROL_PLANE_POOL = "control-plane"
@@ -175,7 +176,7 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     kubelet kills a static pod that was told to end, where its manifest has
     `terminationGracePeriodSeconds`. `pulls`: by what each start asks the registry for its image,
     where its manifest has `imagePullPolicy: Always`. `logs` is the command that shows on that host
-    what it says.
+    what it says. `flags` are the ones that pawl can edit; for etcd, `settings` has all sources.
     """
 
     component: str
@@ -193,6 +194,25 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
     pulls: Literal["", "tag", "digest"] = ""
     by_environment: bool = False
     logs: str = ""
+    settings: EtcdSettings | None = None
+
+    @property
+    def etcd_settings(self) -> EtcdSettings:
+        """Return etcd's settings; only those in `flags` if the other sources were not read."""
+        if self.settings is not None:
+            return self.settings
+        source: Source = "environment" if self.by_environment else "flag"
+        pairs = (flag.partition("=") for flag in self.flags)
+        return EtcdSettings(
+            given=tuple(Setting(name=n, value=v, source=source) for n, _, v in pairs)
+        )
+
+    @property
+    def fixed_settings(self) -> tuple[Setting, ...]:
+        """Return etcd's settings that are defined outside `flags`, which pawl does not edit."""
+        source = "environment" if self.by_environment else "flag"
+        editable = {(flag.partition("=")[0], source) for flag in self.flags}
+        return tuple(s for s in self.etcd_settings.given if (s.name, s.source) not in editable)
 
     @property
     def version(self) -> str:

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pawl.model.facts.cluster import EtcdMember
-from pawl.model.facts.flags import name_of, plain, value_of, with_flag, without_flag
+from pawl.model.facts.cluster import EtcdMember, Installed
+from pawl.model.facts.flags import name_of, plain, value_of, with_absent, with_flag, without_flag
 from pawl.model.version import Minor, minor_of
 
 OLD = "--experimental-"
@@ -49,6 +49,12 @@ RENAMED = frozenset(
 BOTH = Minor(3, 6)
 """The one minor that takes the old flags and the new ones."""
 LIST, STATE = "--initial-cluster", "--initial-cluster-state"
+_URLS = (
+    "--listen-client-urls",
+    "--advertise-client-urls",
+    "--listen-peer-urls",
+    "--initial-advertise-peer-urls",
+)
 
 
 def taken_by(version: str, in_use: tuple[str, ...]) -> tuple[str, ...]:
@@ -118,10 +124,37 @@ def _entries(member: EtcdMember) -> set[str]:
 
 
 def next_start(
-    version: str, members: Sequence[EtcdMember], in_use: tuple[str, ...]
+    version: str,
+    members: Sequence[EtcdMember],
+    in_use: tuple[str, ...],
+    etcd: Installed | None = None,
 ) -> tuple[str, ...]:
-    """Return the flags with which a member of `members` is to start this release."""
-    return naming_all(members, taken_by(version, in_use))
+    """Return the flags with which a member starts the given release.
+
+    Args:
+        version: The etcd release.
+        members: All members of the cluster.
+        in_use: The member's editable flags.
+        etcd: The member's installation. If another of its sources defines the initial cluster,
+            those flags are left alone, because etcd rejects a setting that is given twice.
+    """
+    renamed = taken_by(version, in_use)
+    if etcd and any(s.name in (LIST, STATE) for s in etcd.fixed_settings):
+        return renamed
+    return naming_all(members, renamed)
+
+
+def for_validation(version: str, members: Sequence[EtcdMember], etcd: Installed) -> tuple[str, ...]:
+    """Return the flags to test a new binary with.
+
+    etcd validates its URL settings as a group, so those from other sources are included.
+    """
+    urls = [
+        s.flag
+        for s in etcd.fixed_settings
+        if s.source != "config-file" and s.value and s.name in _URLS
+    ]
+    return with_absent(next_start(version, members, etcd.flags, etcd), urls)
 
 
 def as_before(version: str, before: tuple[str, ...], in_use: tuple[str, ...]) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from pawl.model.facts.cluster import Fact
+from pawl.model.facts.etcd_settings import EtcdSettings
 from pawl.model.facts.flags import value_of
 
 
@@ -32,7 +33,8 @@ class ProgramSeen(Fact, frozen=True, kw_only=True):
     """A component that runs on a host: as a systemd unit, or as a static pod (`unit` is "").
 
     `start` is the unit's ExecStart as words, `files` are its environment files. `flags` are those
-    in use. `read_only`: it lies where nobody can put another file.
+    in use. `read_only`: it lies where nobody can put another file. `settings`: those of etcd, from
+    all of its sources.
     """
 
     component: str
@@ -41,9 +43,12 @@ class ProgramSeen(Fact, frozen=True, kw_only=True):
     files: tuple[str, ...] = ()
     flags: tuple[str, ...] = ()
     read_only: bool = False
+    settings: EtcdSettings | None = None
 
     def flag(self, name: str) -> str:
         """Return a flag's value, "" where it has none."""
+        if self.settings and self.settings.given:
+            return self.settings.value(name)
         return value_of(self.flags, name) or ""
 
 

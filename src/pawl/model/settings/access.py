@@ -43,7 +43,7 @@ class EtcdConfig(Section, frozen=True, kw_only=True):
     client_port: Port = 2379
     """Where each member serves its clients."""
     data_dir: str = "/var/lib/etcd"
-    """Of the members, on their hosts."""
+    """Data directory on the hosts. Used only for a member whose own settings cannot be read."""
 
 
 class ApiConfig(Section, frozen=True, kw_only=True):

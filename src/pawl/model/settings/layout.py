@@ -17,6 +17,8 @@ OF_ROLE = {"control-plane": CONTROL_PLANE, "worker": WORKER}
 COMPONENTS = ("etcd", *CONTROL_PLANE, "cloud-controller-manager", *WORKER)
 STATIC_PODS = ("etcd", *CONTROL_PLANE)
 """What kubeadm runs as static pods (cmd/kubeadm/app/constants)."""
+RESTORE_MANIFESTS = "/etc/kubernetes/pawl-restore"
+"""Where static pod manifests are kept while an etcd restore has the pods stopped."""
 
 
 KubeletAs = Literal["program", "programs", "packages"]
@@ -34,8 +36,9 @@ class ProgramConfig(Section, frozen=True, kw_only=True):
 
     file: str
     """The program; its name is that of the component."""
-    flags: str
-    """The unit's EnvironmentFile, which holds the flags."""
+    flags: str = ""
+    """The unit's EnvironmentFile, which holds the flags. Optional for etcd: without it, pawl reads
+    etcd's settings but never edits them."""
     variable: str = "FLAGS"
     """The variable in it that holds them. Where each flag has a variable of its own, how these
     begin: `ETCD_` for ETCD_NAME and so on."""

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 from typing import Literal
 
-from pawl.model.settings.layout import LayoutConfig
+from pawl.model.settings.layout import RESTORE_MANIFESTS, LayoutConfig
 
-ASIDE = "/etc/kubernetes/pawl-restore"
-"""Where manifests lie meanwhile: the kubelet does not read that directory."""
+ASIDE = RESTORE_MANIFESTS
 LIST = (
     "PATH=$PATH:/usr/local/bin:/opt/bin; "
     "list() { crictl ps -q --label io.kubernetes.pod.namespace=kube-system "

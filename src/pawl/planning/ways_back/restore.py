@@ -25,7 +25,7 @@ import msgspec
 from pawl.model.actions import AddControlPlane, SwapApiServer
 from pawl.model.backup import Kept
 from pawl.model.errors import Refused
-from pawl.model.facts import flags, marks
+from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState, EtcdMember
 from pawl.model.plan import Plan
 from pawl.model.settings import openssh
@@ -188,15 +188,15 @@ def _restore(root: str, version: str) -> list[str]:
 
 def _data(host: str, state: ClusterState, config: Config) -> str:
     """Return the member's data directory. Raises `Refused` where its log lies elsewhere."""
-    in_use = state.installed(host, "etcd").flags
-    if flags.value_of(in_use, "--wal-dir"):
+    in_use = state.installed(host, "etcd").etcd_settings
+    if in_use.value("--wal-dir"):
         raise Refused(
             [
                 f"etcd on {host} keeps its log in a directory of its own (--wal-dir): put the "
                 "snapshot back by hand, as docs/safety.md has it, with --wal-dir for each member."
             ]
         )
-    return flags.value_of(in_use, "--data-dir") or config.etcd.data_dir
+    return in_use.data_dir or in_use.value("--data-dir") or config.etcd.data_dir
 
 
 def _as(order: Order, state: ClusterState) -> list[str]:

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from pawl.model.facts import etcd_flags, flags
 from pawl.model.facts.cluster import EtcdMember, Installed
+from pawl.model.facts.etcd_settings import Setting, Source
 from pawl.model.findings import Finding, finding
 from pawl.model.integers import parse_int
 from pawl.model.version import Version, minor_of
@@ -128,10 +131,9 @@ def caught_up(facts: Facts) -> Iterator[Finding]:
 def quota(facts: Facts) -> Iterator[Finding]:
     ratio = facts.config.policy.limits.etcd_quota_ratio
     for m in facts.state.members:
-        in_use = facts.state.installed(m.host, "etcd").flags
-        said = flags.value_of(in_use, "--quota-backend-bytes")
-        limit = parse_int(said or "") or DEFAULT_QUOTA
-        if m.db_size > ratio * limit > 0:
+        settings = facts.state.installed(m.host, "etcd").etcd_settings
+        limit = parse_int(settings.value("--quota-backend-bytes")) or DEFAULT_QUOTA
+        if settings.error is None and m.db_size > ratio * limit > 0:
             yield finding(
                 "E007",
                 _on(m),
@@ -263,36 +265,94 @@ def dropped(facts: Facts) -> Iterator[Finding]:
                     where=facts.flags_at(host.name, "etcd"),
                 )
                 continue
-            yield from _refused(facts, host.name, it, flag, row, etcd.remedy(flag, row, target))
+            name, _, value = flag.partition("=")
+            source: Source = "environment" if it.by_environment else "flag"
+            file = facts.config.layout.flags_file("etcd")
+            setting = Setting(name=name, value=value, source=source, where=file)
+            yield from _refused(host.name, it, setting, row, etcd.remedy(flag, row, target))
+        effective = it.etcd_settings.effective.values()
+        for setting in it.fixed_settings:
+            # etcd parses its flags even when a configuration file overrides them.
+            if setting.source == "flag" or setting in effective:
+                for flag, row in etcd.dropped_flags((setting.flag,), target):
+                    yield from _refused(host.name, it, setting, row, etcd.remedy(flag, row, target))
 
 
 def _refused(
-    facts: Facts, host: str, it: Installed, flag: str, row: etcd.Dropped, remedy: str
+    host: str, it: Installed, setting: Setting, row: etcd.Dropped, remedy: str
 ) -> Iterator[Finding]:
-    """Tell of a flag that a person has to change."""
-    name, now = flags.name_of(flag), minor_of(it.version)
-    if it.by_environment:  # etcd only warns of a variable that it does not know
-        if flag.endswith(("=off", "=false")) or (now and now >= row.since):
+    """Report a removed setting that the operator has to change."""
+    name, now = setting.name, minor_of(it.version)
+    if setting.source != "flag":  # etcd ignores unknown variables and configuration keys
+        origin = "an environment variable" if setting.source == "environment" else "its config file"
+        if setting.value in ("off", "false") or (now and now >= row.since):
             return
         yield finding(
             "E022",
             f"etcd on {host}",
-            f"{name}, set by an environment variable, has no effect on etcd {row.since} and later.",
+            f"{name}, set by {origin}, has no effect on etcd {row.since} and later.",
             f"{remedy[0].upper()}{remedy[1:]}, if you need what it does.",
             warn=True,
-            where=facts.flags_at(host, "etcd"),
+            where=f"{host}:{setting.where}",
         )
         return
     first = (
         f"Upgrade etcd to {row.known} first. Then " if row.known and now and now < row.known else ""
     )
-    remedy = f"{first}{remedy}, in {facts.config.layout.flags_file('etcd')}."
+    remedy = f"{first}{remedy}, in {setting.where}."
     yield finding(
         "E012",
         f"etcd on {host}",
         f"{name} stops etcd {row.since} and later from starting.",
         f"{remedy[0].upper()}{remedy[1:]}",
     )
+
+
+@check(
+    E028="an etcd setting is given both as a flag and as a variable",
+    E029="an etcd configuration file cannot be read",
+    E030="an etcd static pod does not store its data on the host",
+)
+def setting_sources(facts: Facts) -> Iterator[Finding]:
+    """Find members whose sources of settings are unreadable, or conflict now or after the upgrade.
+
+    These are blockers only if the plan restarts etcd.
+    """
+    for host in facts.state.hosts:
+        it = host.of("etcd")
+        settings = it.etcd_settings
+        if settings.error is not None:
+            yield finding(
+                "E029",
+                f"etcd on {host.name}",
+                f"uses --config-file, but {settings.error}. Its data directory is unknown.",
+                "Provide a valid configuration file on the host.",
+                warn=not facts.touches_etcd,
+            )
+        elif it.pod and it.settings and settings.given and not settings.snap_dir:
+            yield finding(
+                "E030",
+                f"etcd on {host.name}",
+                "has its data directory outside any hostPath volume. Recreating the pod would "
+                "delete the member's data.",
+                "Mount a hostPath volume at --data-dir, and copy the data there.",
+                warn=not facts.touches_etcd,
+                where=facts.flags_at(host.name, "etcd"),
+            )
+        if facts.touches_etcd and facts.target.etcd_strategy == "in-place":
+            upgraded = replace(it, flags=etcd_flags.taken_by(facts.target.etcd, it.flags))
+            written = replace(upgraded, settings=None).etcd_settings.given
+            settings = replace(settings, given=(*written, *it.fixed_settings))
+        if names := sorted({s.name for s in settings.conflicts}):
+            yield finding(
+                "E028",
+                f"etcd on {host.name}",
+                f"would get {', '.join(names)} both as a flag and as an ETCD_* variable at its "
+                "next start. etcd exits when a setting is given both ways.",
+                "Define each of these settings in one place only.",
+                warn=not facts.touches_etcd,
+                where=f"{host.name}:{settings.conflicts[0].where}",
+            )
 
 
 @check(E024="an etcd member without its data would found an empty cluster")
@@ -303,7 +363,7 @@ def named_alone(facts: Facts) -> Iterator[Finding]:
     if facts.touches_etcd:
         return
     for m in facts.state.members:
-        in_use = facts.state.installed(m.host, "etcd").flags
+        in_use = facts.state.installed(m.host, "etcd").etcd_settings.flags
         others = [o for o in facts.state.members if o is not m]
         if others and etcd_flags.lacking(in_use, others) == tuple(o.name for o in others):
             yield finding(

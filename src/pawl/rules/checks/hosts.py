@@ -99,9 +99,13 @@ def disks(facts: Facts) -> Iterator[Finding]:
     limits = facts.config.policy.limits
     for host in facts.state.hosts:
         m = facts.state.member(host.name)
+        settings = host.of("etcd").etcd_settings
+        database = f"{settings.snap_dir or facts.config.etcd.data_dir}/"
+        parents = [path for path in host.disk_free if database.startswith(f"{path.rstrip('/')}/")]
+        database_disk = max(parents, key=len, default=None)
         for path, free in sorted(host.disk_free.items()):
             need = limits.disk_free_bytes
-            if m is not None and facts.config.etcd.data_dir.startswith(path.rstrip("/") or "/"):
+            if m is not None and path == database_disk:
                 need = max(need, int(limits.disk_free_ratio_of_db * m.db_size))
             if free < need:
                 yield finding(

@@ -52,13 +52,17 @@ def assigned(variable: str, flags: Iterable[str]) -> tuple[str, ...]:
 
 def _each(text: str, variable: str) -> dict[str, str]:
     """Return the flags whose variables begin so, with their values."""
-    found: dict[str, str] = {}
-    for line in _logical_lines(text):
-        name, _, value = line.partition("=")
-        if name.strip().startswith(variable):
-            flag = name.strip().removeprefix(variable).lower().replace("_", "-")
-            found[f"--{flag}"] = _bare(value.strip())
-    return found
+    return {
+        "--" + name.removeprefix(variable).lower().replace("_", "-"): value
+        for name, value in variables(text).items()
+        if name.startswith(variable)
+    }
+
+
+def variables(text: str) -> dict[str, str]:
+    """Return the variables that an environment file assigns. The last assignment wins."""
+    pairs = (line.partition("=") for line in _logical_lines(text))
+    return {name.strip(): _bare(value.strip()) for name, equals, value in pairs if equals}
 
 
 def _bare(value: str) -> str:

@@ -1,0 +1,176 @@
+"""etcd's settings are resolved from every source. The host script runs in a local shell."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+import yaml
+from msgspec.structs import replace
+
+from pawl.adapters.hosts.connection import Connections
+from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
+from pawl.app.discovery.hosts import Machine
+from pawl.app.discovery.layout import layout_of
+from pawl.model.facts import edits, etcd_flags
+from pawl.model.facts.etcd_settings import EtcdSettings
+from pawl.model.facts.survey import HostSeen, ProgramSeen
+from pawl.model.plan import Target
+from pawl.rules.checks import etcd as checks
+from pawl.rules.checks.facts import Check, Facts
+from support_clusters import cluster, config
+
+pytestmark = pytest.mark.anyio
+
+QUOTA = str(8 * 1024**3)
+
+
+def reader(directory: Path) -> EtcdSettingsReader:
+    async def ask(host: str, argv: Sequence[str], *, timeout: float, stdin: str) -> object:
+        path = f"{directory}:{os.environ['PATH']}"
+        ran = subprocess.run(
+            argv, input=stdin, capture_output=True, text=True, check=True, env={"PATH": path}
+        )
+        return SimpleNamespace(out=ran.stdout, code=0, said=ran.stderr)
+
+    return EtcdSettingsReader(cast(Connections, SimpleNamespace(ask=ask)), 10.0)
+
+
+async def pod(directory: Path, mounts: dict[str, str], **container: Any) -> EtcdSettings:
+    """Resolve a static pod. A host path "VOLUME//SUB" is mounted with that subPath."""
+    parts = {inside: host.partition("//") for inside, host in mounts.items()}
+    container["volumeMounts"] = [
+        {"name": inside, "mountPath": inside, "subPath": sub} for inside, (*_, sub) in parts.items()
+    ]
+    volumes = [{"name": inside, "hostPath": {"path": p[0]}} for inside, p in parts.items()]
+    manifest = directory / "etcd.yaml"
+    spec = {"containers": [{"name": "etcd", **container}], "volumes": volumes}
+    manifest.write_text(yaml.safe_dump({"spec": spec}))
+    settings = await reader(directory).of_pod("h", "/absent", str(manifest))
+    assert settings is not None
+    return settings
+
+
+async def unit(directory: Path, command: str, file: str, *properties: str) -> EtcdSettings:
+    (directory / "default").write_text(file)
+    lines = [
+        f"ExecStart={{ path=/usr/bin/etcd ; argv[]={command} ; ignore_errors=no }}",
+        f"EnvironmentFiles={directory}/defaul* (ignore_errors=yes)",
+        *properties,
+    ]
+    systemctl = directory / "systemctl"
+    systemctl.write_text("#!/bin/sh\ncat <<'END'\n" + "\n".join(lines) + "\nEND\n")
+    systemctl.chmod(0o755)
+    settings = await reader(directory).of_unit("h", "etcd.service")
+    assert settings is not None
+    return settings
+
+
+def findings(check: Check, settings: EtcdSettings, *flags: str, to: str = "") -> list[str]:
+    state = cluster(etcd="3.6.14", members=1)
+    state = edits.installed(state, "etcd-1", "etcd", flags=flags, settings=settings)
+    state = replace(state, members=tuple(replace(m, db_size=2_500_000_000) for m in state.members))
+    facts = Facts(state, Target(kubernetes="1.37.0", etcd=to), config(state))
+    return [f"{f.code} {f.severity}" for f in check(facts)]
+
+
+async def test_data_directory_follows_the_host_path(tmp_path: Path) -> None:
+    mounts = {"/var/lib/etcd": "/var/lib/etcd-from-snapshot"}
+    settings = await pod(tmp_path, mounts, command=["etcd", "--data-dir=/var/lib/etcd"])
+    assert settings.directories("/default") == ("/var/lib/etcd-from-snapshot",)
+
+
+async def test_paths_follow_sub_paths_and_nested_mounts(tmp_path: Path) -> None:
+    settings = await pod(
+        tmp_path,
+        {"/data": "/srv//etcd", "/data/one/member/wal": "/fast/wal", "/pki": "/etc/etcd/pki"},
+        command=["etcd"],
+        args=["--data-dir", "/data/$(MEMBER)", "--key-file=/in/image.key"],
+        env=[{"name": "MEMBER", "value": "one"}, {"name": "ETCD_CERT_FILE", "value": "/pki/a.crt"}],
+    )
+    assert settings.directories("") == ("/srv/etcd/one", "/fast/wal")
+    assert settings.files == {"--cert-file": "/etc/etcd/pki/a.crt"}
+
+
+async def test_config_file_overrides_flags_and_variables(tmp_path: Path) -> None:
+    (tmp_path / "etcd.yml").write_text(
+        f"data-dir: /data/x\nquota-backend-bytes: {QUOTA}\nexperimental-memory-mlock: true\n"
+        "peer-transport-security:\n  cert-file: /conf/peer.crt\n"
+    )
+    settings = await pod(
+        tmp_path,
+        {"/conf": str(tmp_path), "/data": "/srv"},
+        command=["etcd", "--config-file=/conf/etcd.yml", "--wal-dir=/data/ignored"],
+        env=[{"name": "ETCD_WAL_DIR", "value": "/data/ignored"}],
+    )
+    assert settings.directories("") == ("/srv/x",)
+    assert settings.files["--peer-cert-file"] == f"{tmp_path}/peer.crt"
+    assert not findings(checks.quota, settings)
+    assert not findings(checks.setting_sources, settings, to="3.7.1")
+    assert findings(checks.dropped, settings, to="3.7.1") == ["PAWL-E022 warning"]
+
+
+async def test_unreadable_config_file_blocks_only_an_etcd_restart(tmp_path: Path) -> None:
+    settings = await unit(tmp_path, "/usr/bin/etcd", "ETCD_CONFIG_FILE=/absent.yml\n")
+    assert settings.data_dir == ""
+    assert not findings(checks.quota, settings)
+    assert findings(checks.setting_sources, settings) == ["PAWL-E029 warning"]
+    assert findings(checks.setting_sources, settings, to="3.7.1") == ["PAWL-E029 blocker"]
+
+
+async def test_debian_unit_takes_settings_from_variables(tmp_path: Path) -> None:
+    command = "/usr/bin/etcd $DAEMON_ARGS"
+    settings = await unit(
+        tmp_path,
+        command,
+        f'ETCD_QUOTA_BACKEND_BYTES="{QUOTA}"\nETCD_NAME=file\n#ETCD_DATA_DIR=/no\n'
+        "ETCD_DISCOVERY_PASSWORD=hunter2\n",
+        "Environment=DAEMON_ARGS= ETCD_NAME=unit ETCD_DATA_DIR=/var/lib/etcd/default",
+    )
+    assert (settings.value("--name"), settings.data_dir) == ("file", "/var/lib/etcd/default")
+    assert "hunter2" not in repr(settings)
+    assert not findings(checks.quota, settings)
+    assert findings(checks.quota, EtcdSettings()) == ["PAWL-E007 blocker"]
+    program = ProgramSeen(
+        component="etcd",
+        unit="etcd.service",
+        start=tuple(command.split()),
+        files=(f"{tmp_path}/default",),
+        settings=settings,
+    )
+    programs = (program, ProgramSeen(component="kube-apiserver"))
+    seen = HostSeen(name="a", programs=programs)
+    layout, reasons = layout_of(
+        [Machine(name="a", address="a", roles=("control-plane", "etcd"), seen=seen)]
+    )
+    assert (layout["programs"]["etcd"]["variable"], reasons) == ("ETCD_", [])
+
+
+async def test_default_data_directory_is_in_the_working_directory(tmp_path: Path) -> None:
+    settings = await unit(tmp_path, "/usr/bin/etcd --name ${N}", "N=one\n", "WorkingDirectory=/srv")
+    assert settings.data_dir == "/srv/one.etcd"
+
+
+async def test_removed_flag_in_the_unit_itself_blocks_the_upgrade(tmp_path: Path) -> None:
+    settings = await unit(tmp_path, "/usr/bin/etcd --experimental-memory-mlock", "")
+    assert findings(checks.dropped, settings, to="3.7.1") == ["PAWL-E012 blocker"]
+
+
+async def test_upgrade_never_writes_a_flag_that_a_variable_sets(tmp_path: Path) -> None:
+    flags = ("--experimental-initial-corrupt-check=true", "--initial-cluster=a=https://a:2380")
+    names = ("ETCD_FEATURE_GATES", "ETCD_INITIAL_CLUSTER_STATE")
+    env = [{"name": name, "value": "x"} for name in names]
+    settings = await pod(tmp_path, {}, command=["etcd", *flags], env=env)
+    assert not findings(checks.setting_sources, settings, *flags, to="3.6.15")
+    assert findings(checks.setting_sources, settings, *flags, to="3.7.1") == ["PAWL-E028 blocker"]
+    state = edits.installed(cluster(), "etcd-1", "etcd", flags=flags, settings=settings)
+    members = [replace(m, peer_urls=(f"https://{m.host}:2380",)) for m in state.members]
+    assert etcd_flags.next_start("3.6.15", members, flags) != flags
+    assert (
+        etcd_flags.next_start("3.6.15", members, flags, state.installed("etcd-1", "etcd")) == flags
+    )
