@@ -417,8 +417,8 @@ async def test_webhooks_that_could_hold_up_a_drain(client: KubeClient) -> None:
     assert found["subresources"].holds == ("pods", "pods/binding", "pods/eviction")
     assert {"pods", "leases", "replicasets"} <= set(found["all"].holds)
     assert found["widgets"].holds == ()
-    assert found["pods"].own_namespace
-    assert not found["exempt"].own_namespace
+    assert found["pods"].blocks_backend
+    assert not found["exempt"].blocks_backend
 
 
 async def test_the_lease_is_written_over_what_was_read_and_nothing_else(client: KubeClient) -> None:

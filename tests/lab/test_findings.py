@@ -52,7 +52,7 @@ HOOK = {
             "sideEffects": "None",
             "admissionReviewVersions": ["v1"],
             "clientConfig": {"service": {"namespace": "pawl-lab", "name": "gate", "port": 443}},
-            "namespaceSelector": {"matchLabels": {"gate": "none-has-this"}},
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "pawl-lab"}},
             "rules": [
                 {
                     "apiGroups": [""],

@@ -213,7 +213,8 @@ async def none_released(kube: ApiKube) -> bool:
 
 
 async def full(kube: ApiKube, owner: str) -> bool:
-    return (await kube.replica_status("default", owner)).full
+    status = await kube.replica_status("default", owner)
+    return status.ready >= status.wanted
 
 
 async def test_the_label_given_back_ends_the_surplus(cluster: Cluster) -> None:

@@ -12,9 +12,7 @@ from msgspec.structs import replace
 from test_faults import QUICK, nodes_only, quick
 
 from pawl.engine.effects import Effect
-from pawl.model.accept import Waiver
 from pawl.model.actions import AddNode, CloseNodes, RetireNode
-from pawl.model.errors import Refused
 from pawl.model.events import Aborted, StepDone, Waiting
 from pawl.model.facts.cluster import ClusterState, Unread
 from pawl.model.plan import digest_of
@@ -43,18 +41,12 @@ def with_chain() -> SimCluster:
 
 
 @virtual
-async def test_a_workload_that_is_never_whole_moves_when_its_owner_accepts_that() -> None:
+async def test_a_workload_that_is_never_whole_moves_without_a_waiver() -> None:
     """As one whose standby is never Ready: it had refused each plan."""
     cluster = with_chain()
     back = [p for p in cluster.world.pods.pods.values() if p.name.startswith("back-")]
     max(back, key=lambda p: p.node).ready_at = math.inf
-    with pytest.raises(Refused, match="PAWL-W003 Deployment shop/back"):
-        planned(cluster, nodes_only(cluster))
-    waiver = Waiver(
-        code="PAWL-W003", subject="Deployment shop/back", owner="shop", expires="2999-01-01",
-        reason="Its standby is never Ready.",
-    )  # fmt: skip
-    ended = await drive(cluster, planned(cluster, nodes_only(cluster), waivers=(waiver,)))
+    ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "done", ended.why
 
 

@@ -104,7 +104,7 @@ async def test_an_autoscaler_at_its_end_is_a_persons_matter() -> None:
         nodes_planned(cluster, nodes_only(cluster))
     (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W001")]
     assert "asks for 3 of 3 pods" in reason
-    for way in ("Relax the budget", "leave its node closed", "consent to the pod's deletion"):
+    for way in ("Set maxUnavailable: 1", "run more replicas", "delete it"):
         assert way in reason
     cluster = with_one(stiff=True, most=4)
     assert (await drive(cluster, nodes_planned(cluster, nodes_only(cluster)))).outcome == "done"

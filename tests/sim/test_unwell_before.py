@@ -1,4 +1,4 @@
-"""A cluster of many teams has always a workload that does not run, and is upgraded all the same."""
+"""Workloads that were broken before the run cause warnings and do not hold up the upgrade."""
 
 from __future__ import annotations
 
@@ -10,24 +10,117 @@ from test_faults import nodes_only, quick
 
 from pawl.model.accept import Waiver
 from pawl.model.errors import Refused
-from pawl.simulator.kubernetes.pods import Deployment
+from pawl.model.findings import Severity
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.kubernetes.pods import Deployment, SimPod
+from pawl.simulator.world import World
 
-WAIVER = Waiver(
-    code="PAWL-W003", subject="* dev/*", owner="ada", expires="2099-01-31", reason="tries things"
-)
+
+def with_workloads(*deployments: Deployment) -> SimCluster:
+    """Return a cluster in which the pods of these Deployments have finished starting."""
+    cluster = quick()
+    cluster.world.pods.deployments.extend(deployments)
+    cluster.world.settle()
+    for pod in cluster.world.pods.pods.values():
+        pod.ready_at = inf if pod.ready_at == inf else 0.0
+    return cluster
+
+
+def break_pod(world: World, deployment: Deployment, node: str) -> None:
+    next(p for p in world.pods.of(deployment) if p.node == node).ready_at = inf
+
+
+@pytest.mark.parametrize(("replicas", "minimum"), [(2, None), (2, 1), (1, 1)])
+@virtual
+async def test_workload_without_ready_pods_is_a_warning(replicas: int, minimum: int | None) -> None:
+    cluster = with_workloads(Deployment("dev", "broken", replicas, minimum, starts=inf))
+    plan = nodes_planned(cluster, nodes_only(cluster))
+    (found,) = [f for f in plan.findings if "dev/broken" in f.subject]
+    assert found.severity is Severity.WARNING
+    ended = await drive(cluster, plan)
+    assert ended.outcome == "done", ended.why
 
 
 @virtual
-async def test_what_its_owner_leaves_as_it_is_holds_up_no_drain() -> None:
-    cluster = quick()
-    pods = cluster.world.pods
-    for name, minimum in (("broken", None), ("guarded", 1)):
-        pods.deployments.append(Deployment("dev", name, replicas=2, minimum=minimum, starts=inf))
-    cluster.world.settle()
-    target = nodes_only(cluster)
-    with pytest.raises(Refused, match="PAWL-W003 Deployment dev/broken"):
-        nodes_planned(cluster, target)
-    plan = nodes_planned(cluster, target, waivers=(WAIVER,))
-    assert {f.subject for f in plan.findings if f.waived} >= {"Deployment dev/broken"}
+async def test_workload_that_breaks_between_plan_and_run_is_not_waited_for() -> None:
+    app = Deployment("dev", "app", replicas=3)
+    cluster = with_workloads(app)
+    plan = nodes_planned(cluster, nodes_only(cluster))
+    break_pod(cluster.world, app, "worker-3")
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
+
+
+@virtual
+async def test_workload_that_breaks_during_the_run_pauses_it() -> None:
+    app = Deployment("dev", "app", replicas=3)
+    cluster = with_workloads(app)
+    plan = nodes_planned(cluster, nodes_only(cluster))
+    cluster.world.on(
+        "after", "stage", "worker-1/kubelet 1.37.0", lambda w: break_pod(w, app, "worker-3")
+    )
+    ended = await drive(cluster, plan)
+    assert ended.outcome == "paused"
+    assert "dev/app" in ended.why
+
+
+@virtual
+async def test_degraded_workload_surges_when_its_pdb_allows_no_eviction() -> None:
+    app = Deployment("dev", "app", replicas=3, minimum=2)
+    cluster = with_workloads(app)
+    break_pod(cluster.world, app, "worker-3")
+    ended = await drive(cluster, nodes_planned(cluster, nodes_only(cluster)))
+    assert ended.outcome == "done", ended.why
+    assert cluster.world.pods.lowest["app"] == 2
+
+
+@pytest.mark.parametrize(("minimum", "surges"), [(2, False), (3, True)])
+@virtual
+async def test_broken_pod_that_exhausts_a_pdb_is_one_blocker(minimum: int, surges: bool) -> None:
+    app = Deployment("dev", "app", replicas=3, minimum=minimum, surges=surges)
+    cluster = with_workloads(app)
+    break_pod(cluster.world, app, "worker-3")
+    with pytest.raises(Refused) as refused:
+        nodes_planned(cluster, nodes_only(cluster))
+    assert [r.split()[0] for r in refused.value.reasons] == ["PAWL-W103"]
+
+
+@virtual
+async def test_job_that_cannot_pull_its_image_is_evicted() -> None:
+    cluster = with_workloads()
+    cluster.world.pods.pods["job"] = SimPod(
+        "dev", "backup-1", "job", "worker-2", "Job/backup", inf, waiting="ImagePullBackOff"
+    )
+    plan = nodes_planned(cluster, nodes_only(cluster))
+    assert [f.code for f in plan.findings if "backup" in f.subject] == ["PAWL-W117"]
+    ended = await drive(cluster, plan)
+    assert ended.outcome == "done", ended.why
+
+
+@virtual
+async def test_lived_in_cluster_needs_one_waiver_and_its_run_completes() -> None:
+    cluster = with_workloads(
+        Deployment("dev", "abandoned", replicas=1, starts=inf),
+        Deployment("dev", "crashing", replicas=1, starts=inf),
+        Deployment("dev", "unschedulable", replicas=1, volume_node="no-such-node"),
+        Deployment("dev", "parked", replicas=0, minimum=1),
+        Deployment("tools", "dashboard", replicas=1),
+        Deployment("tools", "db", replicas=1, surges=False, volume_node="worker-1"),
+    )
+    cluster.world.pods.pods["debug"] = SimPod("dev", "debug", "debug", "worker-2", "", 0.0)
+    target = nodes_only(cluster)
+    with pytest.raises(Refused) as refused:
+        nodes_planned(cluster, target)
+    assert [r.partition(":")[0] for r in refused.value.reasons] == ["PAWL-W105 pod dev/debug"]
+
+    waiver = Waiver(
+        code="PAWL-W105", subject="pod dev/debug", owner="ada", expires="2099-01-31", reason="Old."
+    )
+    plan = nodes_planned(cluster, target, waivers=(waiver,))
+    (downtime,) = [f for f in plan.findings if f.subject.endswith("/db")]
+    assert downtime.code == "PAWL-W121"
+    assert "worker-1" in downtime.message
+    assert "Predicted downtime: " in downtime.message
+    ended = await drive(cluster, plan)
+    assert ended.outcome == "done", ended.why
+    assert {n.kubelet for n in cluster.world.nodes.values()} == {"1.37.0"}

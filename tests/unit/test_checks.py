@@ -363,13 +363,17 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("W001", B, of(budgets=(unseen(min_available="100%"),)), GOAL),
     ("W001", B, of(budgets=(budget(sync_failed="no controller", allowed=0, expected=0),)), GOAL),
     ("W002", B, of(budgets=(budget(), budget(name="other"))), GOAL),
-    ("W003", B, of(workloads=(workload(3, 2),)), GOAL),
+    ("W003", W, of(workloads=(workload(3, 2),)), GOAL),
     ("W003", W, of(workloads=(workload(3, 2),)), replace(GOAL, only=("etcd",))),
     ("W004", B, of(webhooks=(Webhook(name="w", service="a/b", nodes=("worker-1",)),)), GOAL),
-    ("W004", B, of(webhooks=(Webhook(name="w", service="a/b"),)), Target(etcd="3.6.14")),
+    ("W004", B, of(webhooks=(Webhook(name="w", service="a/b"),)), GOAL),
+    ("W004", W, of(webhooks=(Webhook(name="w", service="a/b"),)), Target(etcd="3.6.14")),
+    ("W004", B, of(webhooks=(replace(HOOK, nodes=(), holds=("leases",)),)), Target(etcd="3.6.14")),
+    ("W004", W, of(webhooks=(replace(HOOK, nodes=(), in_use=False),)), GOAL),
+    ("W001", W, of(budgets=(budget(desired_healthy=3, allowed=0, operator="Kafka/k"),)), GOAL),
     ("W004", W, of(webhooks=(replace(HOOK, holds=()),)), GOAL),
     ("W004", W, of(webhooks=(Webhook(name="left-over", service="a/b", holds=()),)), GOAL),
-    ("W004", W, of(webhooks=(replace(HOOK, own_namespace=False),)), GOAL),
+    ("W004", W, of(webhooks=(replace(HOOK, blocks_backend=False),)), GOAL),
     ("W000", B, of(), GOAL),
     ("W005", W, of(workloads=(workload(1, 1),)), GOAL),
     ("W006", W, of(budgets=(budget(allowed=0, healthy=2),)), GOAL),
@@ -584,13 +588,13 @@ def test_a_refusal_lists_every_reason_at_once_with_its_remedy() -> None:
         s,
         members=(s.members[0], replace(s.members[1], alarms=("NOSPACE",)), s.members[2]),
         balancer=s.balancer[:2],
-        workloads=(workload(3, 1),),
+        webhooks=(HOOK,),
         hosts=(replace(s.hosts[0], clock_offset=9.0), *s.hosts[1:]),
     )
     with pytest.raises(Refused) as caught:
         plan(state, GOAL, config(state))
     text = str(caught.value)
-    for code in ("E003", "C002", "W003", "H005"):
+    for code in ("E003", "C002", "W004", "H005"):
         assert f"PAWL-{code}" in text
     assert "etcdctl alarm disarm" in text
 
@@ -620,4 +624,15 @@ def test_a_workload_that_pawls_own_drain_moves_is_no_refusal() -> None:
     s = cluster()
     closed = replace(s.nodes[0], taints=(Taint(key="pawl/closed"),))
     state = replace(s, nodes=(closed, *s.nodes[1:]), workloads=(workload(3, 2),))
+    assert found("", state, GOAL)["PAWL-W003"] is W
+
+
+def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
+    coredns = Workload(
+        kind="Deployment", namespace="kube-system", name="coredns", desired=2, ready=1
+    )
+    add_on = AddOn(workload="kube-system/Deployment/coredns")
+    state = replace(cluster(), workloads=(coredns,), add_ons=(add_on,))
+    assert found("", state, GOAL)["PAWL-W003"] is B
+    state = replace(state, add_ons=(replace(add_on, kept_by_others=True),))
     assert found("", state, GOAL)["PAWL-W003"] is W

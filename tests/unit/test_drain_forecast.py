@@ -113,8 +113,8 @@ ALL = {"min_available": "3"}
             "one replica more for the time of the move",
             (PlannedChange(what="scale", workload=KEY),),
         ),
-        (facts({"max_unavailable": "0"}, max_surge="0"), "blocker", "consent to the pod's", ()),
-        (facts(ALL, strategy="Recreate", claims=("data",)), "blocker", "leave its node closed", ()),
+        (facts({"max_unavailable": "0"}, max_surge="0"), "blocker", "Set maxUnavailable: 1", ()),
+        (facts(ALL, strategy="Recreate", claims=("data",)), "blocker", "run more replicas", ()),
     ],
     ids=["surge", "surge-max-unavailable", "scale", "no-count", "volume"],
 )
@@ -184,7 +184,8 @@ def test_no_place_refuses_new_nodes_and_warns_where_the_node_comes_back() -> Non
     replaced = found(forecast_drains(given, s, REPLACED, patience=900.0), s, REPLACED)
     assert replaced["PAWL-W104"].startswith("blocker")
     back = found(forecast_drains(given, s, UP, patience=900.0), s)
-    assert back.get("PAWL-W104", "warning").startswith("warning")
+    assert "PAWL-W104" not in back
+    assert back["PAWL-W121"].startswith("warning")
 
 
 @pytest.mark.parametrize("zones", ["abc", "aaa"])

@@ -344,6 +344,7 @@ def crd(*versions: DefinitionVersion, **more: object) -> Definition:
     return Definition(name="widgets.example.com", kind="Widget", versions=versions, **more)  # type: ignore[arg-type]
 
 
+V2 = DefinitionVersion(name="v2")
 V1 = DefinitionVersion(name="v1", storage=True)
 DEAD = Backend(service="a/conv")
 ALIVE = Backend(service="a/conv", ready=1)
@@ -364,13 +365,20 @@ HOOK = {"kind": "ValidatingWebhookConfiguration", "configuration": "guard", "nam
             crd(V1, DefinitionVersion(name="v1beta1"), stored=("v1beta1", "v1")),
             [("crd-stored-version", INFO)],
         ),
-        (crd(V1, webhook="a/conv", backend=DEAD), [("crd-conversion-dead", B)]),
+        (crd(V1, V2, webhook="a/conv", backend=DEAD), [("crd-conversion-dead", B)]),
+        (crd(V1, webhook="a/conv", backend=DEAD), [("crd-conversion-dead", W)]),
         (crd(V1, webhook="a/conv", backend=ALIVE), []),
         (crd(V1, ca_expires=NOW + 86400), [("certificate-expiring", W)]),
-        (crd(V1, ca_expires=NOW - 86400), [("certificate-expiring", B)]),
+        (crd(V1, V2, ca_expires=NOW - 86400), [("certificate-expiring", B)]),
+        (crd(V1, ca_expires=NOW - 86400), [("certificate-expiring", W)]),
+        (Hook(**HOOK, ca_expires=NOW - 1), [("certificate-expiring", B)]),  # type: ignore[arg-type]
+        (
+            Hook(**HOOK, ca_expires=NOW - 1, fails_closed=False),  # type: ignore[arg-type]
+            [("certificate-expiring", W)],
+        ),
         (crd(V1, ca_expires=NOW + 90 * 86400), []),
         (ApiServiceFact(name="v1.x", service="a/b", available=True), []),
-        (ApiServiceFact(name="v1.x", service="a/b", available=False), [("apiservice-dead", B)]),
+        (ApiServiceFact(name="v1.x", service="a/b", available=False), [("apiservice-dead", W)]),
         (Hook(**HOOK, rules=(RULE,)), [("webhook-rule-gone", W)]),  # type: ignore[arg-type]
         (
             Hook(
@@ -413,8 +421,8 @@ def test_extensions(fact: ScanFact, expected: list[tuple[str, Severity]]) -> Non
     ("finalizers", "kind", "age", "expected"),
     [
         (("x/y",), "Namespace", 3600, W),
-        ((), "Pod", 3600, B),
-        (("x/y",), "VolumeAttachment", 3600, B),
+        ((), "Pod", 3600, W),
+        (("x/y",), "VolumeAttachment", 3600, W),
         (("x/y",), "Namespace", 60, None),
     ],
 )

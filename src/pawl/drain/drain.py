@@ -129,6 +129,13 @@ class _Drain:
         return p.stays_on_node or (p.tolerant and bool(self.seen) and p.uid not in self.seen)
 
     def _stalled(self, pods: list[Pod], patience: float, told: str) -> str:
+        if guarded := [p for p in pods if self.order.waits_for_operator(p) and not p.terminating]:
+            budgets = {f"{p.namespace}/{b}" for p in guarded for b in self.order.of(p).budgets}
+            return (
+                f"The drain of {self.node} timed out after {patience:.0f} s: {told.rstrip('.')}. "
+                f"Check why the operator has not opened PodDisruptionBudget {some(sorted(budgets))}"
+                ", then run `pawl resume`."
+            )
         if pods:
             return (
                 f"{self.node} was not empty after {patience:.0f} s: {told}. Make room for them or "
@@ -296,7 +303,7 @@ class _Drain:
             self._start_move(p, own, "", 0)
             if p.owner.startswith(COUNTED):
                 now = await self.ctx.tools.kube.replica_status(p.namespace, p.owner)
-                self.moves[p.uid] = (p.namespace, p.owner, now.ready)
+                self.moves[p.uid] = (p.namespace, p.owner, min(now.ready, own.ready))
         why = await self.changes.why_not_evict(p, own)
         if why:
             self.reasons[p.uid] = why
@@ -405,13 +412,13 @@ class _Drain:
         """Track a pod that an earlier process released."""
         if p.uid not in self.moves:
             self.ctx.drains.invariants.surge_began(p.namespace, p.released)
-            self._start_move(p, own, p.released, LAST_READY)
+            self._start_move(p, own, p.released, own.ready)
 
     async def _release(self, p: Pod, own: WorkloadDrain) -> None:
         if not self._has_room(p, own):
             return
         name = f"{p.namespace}/{p.name}"
-        self._start_move(p, own, p.owner, LAST_READY)
+        self._start_move(p, own, p.owner, own.ready)
         self.ctx.drains.invariants.surge_began(p.namespace, p.owner)
         async with self.ctx.effect("release", name, on_host=False):
             await self.ctx.tools.kube.release(p, self.ctx.owner)
@@ -419,7 +426,7 @@ class _Drain:
     async def _successor_ready(self, p: Pod) -> bool:
         now = await self.ctx.tools.kube.replica_status(p.namespace, p.released)
         name = f"{p.namespace}/{p.name}"
-        if now.full:
+        if now.ready >= min(now.wanted, self.order.of(p).ready):
             self.unschedulable_since.pop(p.uid, None)
             self._finish_move(p.uid)
             if now.wanted != 1:
@@ -468,10 +475,6 @@ class _Drain:
             else:
                 self.reasons[uid] = f"{namespace}/{owner} is not fully Ready yet: {of_wanted(now)}"
                 self._check_unschedulable(uid, now)
-
-
-LAST_READY = 1 << 30
-"""Of a surge all wanted pods must be Ready."""
 
 
 def _ending(pod: Pod) -> str:

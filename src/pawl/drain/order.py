@@ -16,7 +16,7 @@ from pawl.engine.context import Context
 from pawl.model.errors import PawlError
 from pawl.model.plan import Plan
 from pawl.model.settings.pace import Pace
-from pawl.moves.moves import MovePlan
+from pawl.moves.moves import MovePlan, WorkloadPlan
 from pawl.moves.obstacles import Resolution
 from pawl.moves.planner import plan
 from pawl.moves.scenario import Scenario
@@ -27,12 +27,15 @@ from pawl.workloads.surroundings import Method
 
 LAST = 1 << 30
 """The tier of pods that the facts did not show."""
+LAST_READY = 1 << 30
+"""A Ready count that stands for all desired pods of a workload."""
 
 
 class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
     """`workload` is its key; `at_once` pods of it may be on the way together. `needs`: what a pod
     of it takes a slot of while it is on its way, with the limit. `seconds`: predicted for one pod.
-    `budgets` select its pods, by name."""
+    `budgets` select its pods, by name. `ready` is the number of Ready pods that a drain waits for
+    at most; it is lower for a workload that was unhealthy before the run."""
 
     workload: str
     tier: int
@@ -43,6 +46,7 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
     needs: tuple[tuple[str, int], ...] = ()
     resolutions: tuple[Resolution, ...] = ()
     budgets: tuple[str, ...] = ()
+    ready: int = LAST_READY
 
     @property
     def object(self) -> str:
@@ -75,6 +79,10 @@ class DrainOrder:
         """Return whether the pod is left to complete, as those of Jobs are."""
         return self.of(pod).method == "wait"
 
+    def waits_for_operator(self, pod: Pod) -> bool:
+        """Return whether the pod can only be evicted after its operator has opened a PDB."""
+        return "retry" in self.of(pod).resolutions
+
 
 def workload_of(pod: Pod) -> str:
     """Return the key of the pod's workload, with the Deployment in place of its ReplicaSet."""
@@ -99,33 +107,56 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     made = plan(facts, scenario, pace=ctx.plan.pace, patience=ctx.timeouts.eviction)
     jobs = [j for wave in made.at_best for j in wave]
     unsure = set(facts.unread_in.values())
-    return DrainOrder(_turns(made, jobs, ctx.drains.pace, ctx.plan, unsure), jobs, made.clients)
+    broken = _already_broken(made, ctx.plan, ctx.unhealthy_before())
+    return DrainOrder(_turns(made, jobs, ctx.drains.pace, broken, unsure), jobs, made.clients)
+
+
+def _already_broken(made: MovePlan, approved: Plan, at_preflight: Collection[str]) -> set[str]:
+    """Return the workloads that were unhealthy before the run and still are.
+
+    A workload that fails during the run is not included, because the upgrade may be the cause.
+    """
+    planned = {f.subject for f in approved.findings if f.code == "PAWL-W003"}
+    failing = {o.workload for o in made.obstacles if o.code == "W117"}
+
+    def is_broken(w: WorkloadPlan) -> bool:
+        namespace, kind, name = w.key.split("/", 2)
+        before = w.key in at_preflight or f"{kind} {namespace}/{name}" in planned
+        return before and (w.key in failing or (w.method != "wait" and w.ready < w.replicas))
+
+    return {w.key for w in made.workloads if is_broken(w)}
 
 
 def _turns(
-    made: MovePlan, jobs: Sequence[Job], pace: Pace, approved: Plan, unsure: Collection[str]
+    made: MovePlan,
+    jobs: Sequence[Job],
+    pace: Pace,
+    broken: Collection[str],
+    unsure: Collection[str],
 ) -> dict[str, WorkloadDrain]:
-    """Return the turn of each workload: only what leaves this node too is waited for, and what fits
-    on no other node goes last. One whose owner has accepted that pods of it are not Ready does not
-    surge, as no successor would make it whole, and no client waits until it is. Nor does one
-    surge in the namespaces `unsure`, of which an object was not read."""
+    """Return the tier and method of each workload.
+
+    A workload waits only for providers that leave the same node, and goes last if it fits on no
+    other node. No client waits for a `broken` workload. Such a workload surges only if its PDB
+    requires that, and a broken Job is evicted because it cannot complete. Nothing surges in the
+    `unsure` namespaces, in which an object could not be read.
+    """
     tiers = turns(jobs)
 
-    def degraded(workload: str) -> bool:
-        namespace, kind, name = workload.split("/", 2)
-        return approved.accepts("PAWL-W003", f"{kind} {namespace}/{name}")
-
-    def may_surge(workload: str) -> bool:
-        return not degraded(workload) and workload.partition("/")[0] not in unsure
+    def method(w: WorkloadPlan) -> Method:
+        if w.key in broken and w.method in ("surge", "wait") and "surge" not in w.resolutions:
+            return "evict"
+        return "evict" if w.method == "surge" and w.key.partition("/")[0] in unsure else w.method
 
     return {
         w.key: WorkloadDrain(
             workload=w.key,
             tier=tiers.get(w.key, len(tiers) + w.tier),
-            method="evict" if w.method == "surge" and not may_surge(w.key) else w.method,
+            method=method(w),
+            ready=w.ready if w.key in broken else LAST_READY,
             at_once=w.at_once,
             seconds=w.seconds,
-            providers=tuple(p for p in w.providers if not degraded(p)),
+            providers=tuple(p for p in w.providers if p not in broken),
             needs=(
                 *((f"clients of {p}", pace.clients(made.clients[p])) for p in w.providers),
                 *((f"image pulls from {r}", pace.pulls) for r in w.registries),

@@ -48,13 +48,15 @@ class Tiers:
         """Return why the next tier must still wait; "" if its turn has come.
 
         Pods that are ending hold nobody up if their successors can be counted, nor do those that
-        are left to complete.
+        are left to complete. Neither does a pod whose eviction waits for its operator: a storage
+        operator opens its PDB only after the pods that use its volumes have left.
         """
         held = [
             p
             for p in pods
             if not (p.terminating and p.controller.startswith(COUNTED))
             and not self.order.completes(p)
+            and not (self.order.waits_for_operator(p) and self.order.of(p).tier <= self.now)
         ]
         tier = min((self.order.of(p).tier for p in held), default=self.now)
         if tier <= self.now:
@@ -121,7 +123,7 @@ class Tiers:
             self._leavers.add(workload)
             if p.controller.startswith(COUNTED) and key not in self._leaving:
                 ready = (await self.ctx.tools.kube.replica_status(*key)).ready
-                self._leaving[key] = (workload, ready)
+                self._leaving[key] = (workload, min(ready, self.order.of(p).ready))
 
 
 def of_wanted(now: ReplicaStatus) -> str:

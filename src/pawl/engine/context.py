@@ -164,6 +164,10 @@ class Context:
         """Return whether the journal says that the run behind `owner` meant to do this."""
         return self._record.intended(owner.removeprefix(OWNER_PREFIX), effect, target)
 
+    def unhealthy_before(self) -> tuple[str, ...]:
+        """Return the workloads that were already unhealthy at this run's preflight."""
+        return self._record.view().unhealthy_before
+
     def pods_moved(self) -> int:
         """Return how many pods this step has moved, over all its attempts."""
         return self._record.view().step(self.step.id).moved

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from pawl.model.findings import Severity
-from pawl.moves.obstacles import Obstacle, Resolution
+from pawl.moves.obstacles import RETRY_REMEDY, Obstacle, Resolution
 from pawl.workloads.budgets import Reach
-from pawl.workloads.classify import class_of
+from pawl.workloads.classify import class_of, operator_of
 from pawl.workloads.facts import Claim, Controller, Pod, Shape, names_primary
 from pawl.workloads.quantity import size
 from pawl.workloads.surroundings import Method, Surroundings
@@ -34,41 +34,74 @@ def of_budget(
 
     `one_more`: there is room for one replica more, in case that helps.
     """
-    subject = f"PodDisruptionBudget {r.budget}"
-    sick = [p for p in every if not p.ready and not p.terminating and p.phase == "Running"]
-    if r.best == 0:
-        found = _resolution(c, r, method, every, around, one_more)
-        return Obstacle(
-            code="W101",
-            subject=subject,
-            workload=c.key,
-            forever=True,
-            message=f"never allows an eviction of {c.key}: {r.why}",
-            remedy=_remedy(r) if not found else "",
-            resolution=found,
-            severity=Severity.WARNING if found else Severity.BLOCKER,
-        )
-    if r.now == 0 and sick and not r.always_allow:
-        only = len(sick) == len(every)
-        beside = method == "surge" and r.healthy >= r.desired
-        way: Resolution = "always-allow" if only else "surge" if beside else ""
-        what = f" ({sick[0].waiting})" if sick[0].waiting else ""
-        return Obstacle(
-            code="W103",
-            subject=subject,
-            workload=c.key,
-            forever=True,
-            message=(
-                f"allows nothing while {len(sick)} of {len(every)} pods of {c.key} are not Ready"
-                f"{what}: {r.healthy} are healthy, {r.desired} are needed."
-            ),
-            remedy=""
-            if way
-            else "Fix the pods, or set unhealthyPodEvictionPolicy: AlwaysAllow and let them go.",
-            resolution=way,
-            severity=Severity.WARNING if way else Severity.BLOCKER,
-        )
-    return None
+    operator = budget_operator(c, r, every, around)
+    all_down = bool(every) and not any(p.ready for p in every)
+    if r.best > 0 or (all_down and method != "decide" and not operator):
+        return _unhealthy_pods(c, r, method, every)
+    found = _resolution(c, r, method, every, around, one_more) or ("retry" if operator else "")
+    # One extra pod does not open a PDB that is already short of healthy pods.
+    needs_healthy = found == "scale" or (found == "surge" and method == "surge")
+    if needs_healthy and (unhealthy := _unhealthy_pods(c, r, method, every)):
+        return unhealthy
+    retry = found == "retry"
+    verdict = f"allows no eviction of {c.key} until the operator of {operator} opens it"
+    return Obstacle(
+        code="W101",
+        subject=f"PodDisruptionBudget {r.budget}",
+        workload=c.key,
+        forever=True,
+        message=f"{verdict if retry else f'never allows an eviction of {c.key}'}: {r.why}",
+        remedy=RETRY_REMEDY if retry else "" if found else _remedy(r),
+        resolution=found,
+        severity=Severity.WARNING if found else Severity.BLOCKER,
+    )
+
+
+def budget_operator(
+    c: Controller, r: Reach, every: Sequence[Pod], around: Surroundings
+) -> str | None:
+    """Return the custom resource whose operator can open a PDB during a drain, or None.
+
+    Operators use a PDB that allows no disruption to intercept drains. They remove it, or move the
+    pod themselves, when the node is cordoned or the eviction is requested. Such a PDB is recognized
+    by a custom resource that owns the PDB or its pods. An eviction webhook is no evidence, because
+    those webhooks usually match every pod in the cluster.
+    """
+    if len(every) == 1 and every[0].primary:
+        return None  # there is no replica to fail over to
+    of_pods = operator_of(c) if r.cause == "all" else ""
+    return around.budget_objects[r.budget].operator or of_pods or None
+
+
+def _unhealthy_pods(
+    c: Controller, r: Reach, method: Method, every: Sequence[Pod]
+) -> Obstacle | None:
+    """Return an obstacle if pods that are not Ready use up the PDB."""
+    unready = [p for p in every if not p.ready and not p.terminating]
+    if r.now > 0 or not unready:
+        return None
+    way: Resolution = ""
+    if not any(p.ready for p in every):
+        # The Eviction API ignores PDBs for Pending pods.
+        if r.always_allow or not any(p.phase == "Running" for p in unready):
+            return None
+        way = "" if method == "decide" else "always-allow"
+    elif method == "surge" and r.healthy >= r.desired:
+        way = "surge"
+    elif r.always_allow or not any(p.phase == "Running" or p.waiting for p in unready):
+        return None  # the pods may become Ready on another node, or are still starting
+    reason = f" ({unready[0].waiting})" if unready[0].waiting else ""
+    return Obstacle(
+        code="W103",
+        subject=f"PodDisruptionBudget {r.budget}",
+        workload=c.key,
+        forever=True,
+        message=f"allows nothing while {len(unready)} of {len(every)} pods of {c.key} are not "
+        f"Ready{reason}: {r.healthy} are healthy, {r.desired} are needed.",
+        remedy="" if way else "Fix the pods, or relax the PDB for the upgrade.",
+        resolution=way,
+        severity=Severity.WARNING if way else Severity.BLOCKER,
+    )
 
 
 def _resolution(
@@ -110,15 +143,11 @@ def _resolution(
 def _remedy(r: Reach) -> str:
     match r.cause:
         case "no scale" | "no controller":
-            first = "Give the budget an integer minAvailable, below the number of its pods"
+            return "Set minAvailable to an integer below the number of pods, or delete the PDB."
         case "says nothing":
-            first = "Set maxUnavailable: 1, or remove the budget"
+            return "Set maxUnavailable: 1, or delete the PDB."
         case _:
-            first = "Relax the budget once (maxUnavailable: 1) or add a replica"
-    return (
-        f"{first}; or leave its node closed and go on without it; or consent to the pod's deletion "
-        "past the budget."
-    )
+            return "Set maxUnavailable: 1, run more replicas than the PDB requires, or delete it."
 
 
 def of_two_budgets(
@@ -140,7 +169,7 @@ def of_two_budgets(
                 f"({', '.join(own)}): the Eviction API refuses them always.",
                 remedy=""
                 if surging
-                else "Leave one budget for them; or consent to their deletion past the budgets.",
+                else "Change the selectors so that only one PDB selects these pods.",
                 resolution="surge" if surging else "",
                 severity=Severity.WARNING if surging else Severity.BLOCKER,
             )
@@ -172,13 +201,13 @@ def of_pods(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Itera
 
 
 def _asks_to_stay(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
-    kept = next((p for p in moving if p.kept), None)
-    if kept is not None:
+    kept = next((p for p in moving if p.kept and not p.waiting), None)
+    if kept is not None and class_of(c) not in ("Job", "CronJob"):  # Jobs run to completion
         yield Obstacle(
             code="W111",
             workload=c.key,
             message=f"pod {kept.key} carries {kept.kept}: it asks not to be evicted.",
-            remedy="Move it at a time that suits its owner, or take the annotation away.",
+            remedy="Move the pod at a time that suits its owner, or remove the annotation.",
         )
 
 
@@ -216,6 +245,7 @@ def _grace(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterab
             message=f"may take {grace:.0f} s to end (terminationGracePeriodSeconds), a drain "
             f"waits {around.patience:.0f} s.",
             remedy="Raise policy.timeouts.eviction above it; pawl never cuts a grace period short.",
+            severity=Severity.WARNING,
         )
 
 
@@ -229,10 +259,22 @@ def _claims(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Itera
             forever=True,
             message=f"needs the claim {missing[0]}, which is not there: no new pod can start.",
             remedy="Make the claim, or take the volume out of the template.",
+            severity=Severity.BLOCKER if any(p.ready for p in moving) else Severity.WARNING,
         )
     for claim in claims_of(c, moving, around):
         volume = around.volumes.get(claim.volume)
-        if volume is not None and volume.local:
+        if volume is None or not volume.local or (around.in_place and volume.node_terms):
+            continue
+        if around.in_place:
+            yield Obstacle(
+                code="W106",
+                workload=c.key,
+                message=f"claim {claim.name} is the hostPath volume {volume.name}, which has no "
+                "node affinity. After the drain, the pod can start on a node without its data.",
+                remedy="Bind the pod to its node with a nodeSelector, or move the data.",
+                severity=Severity.WARNING,
+            )
+        else:
             yield Obstacle(
                 code="W106",
                 workload=c.key,
@@ -242,7 +284,7 @@ def _claims(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Itera
                 remedy="Move the data (replicate, back up and restore, or a new claim), or keep "
                 "the node.",
             )
-            return
+        return
 
 
 def _scratch(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
@@ -259,9 +301,9 @@ def _scratch(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[
         )
 
 
-def _host_paths(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
+def _host_paths(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
     paths = _shape(c, moving).host_paths
-    if paths and class_of(c) not in ("DaemonSet", "static"):
+    if paths and not around.in_place and class_of(c) not in ("DaemonSet", "static"):
         yield Obstacle(
             code="W106",
             workload=c.key,
@@ -314,25 +356,3 @@ def of_operator(c: Controller, moving: Sequence[Pod], around: Surroundings) -> I
             severity=Severity.WARNING,
             resolution="operator",
         )
-
-
-def of_webhook(c: Controller, surging: bool, around: Surroundings) -> Iterable[Obstacle]:
-    """Find a fail-closed webhook whose only backend must move.
-
-    It would refuse the pods that replace its own backend, and then nothing starts anywhere.
-    """
-    if surging or c.replicas > 1:
-        return
-    for h in around.hooks:
-        if h.pods and h.fails_closed and c.key in around.behind.get(h.service, ()):
-            yield Obstacle(
-                code="W109",
-                subject=f"webhook {h.name}",
-                workload=c.key,
-                forever=True,
-                message=f"fails closed over pods and {c.key} is its only backend: once it is "
-                "evicted, no pod can be made, not even its own.",
-                remedy="Run two replicas on two nodes, let it surge, exclude its own namespace, or "
-                "set failurePolicy: Ignore for the upgrade.",
-            )
-            return

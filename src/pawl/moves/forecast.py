@@ -12,13 +12,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
-from msgspec.structs import replace
 
 from pawl.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
-from pawl.model.findings import Finding, Severity
+from pawl.model.findings import Finding
 from pawl.model.planned_change import PlannedChange
 from pawl.model.settings.pace import Pace
 from pawl.model.version import Version, stays_ahead
@@ -31,13 +30,18 @@ from pawl.workloads.facts import ZONE, Workloads
 if TYPE_CHECKING:
     from pawl.model.plan import Target
 
-SAID_ELSEWHERE = frozenset({"W101", "W102", "W109", "W113", "W116", "W117", "W119"})
+SAID_ELSEWHERE = frozenset({"W101", "W102", "W109", "W113", "W116", "W119"})
 """Codes that a check of the state says in its own words (PAWL-W001 to W005), or that are
 no matter of the plan."""
-SOFT = frozenset({"W112"})
-"""What a run meets with a pause, and no harm done: warned of, not refused."""
-COMES_BACK = frozenset({"W104", "W106"})
-"""No trouble for long where the node comes back with its disk."""
+OBSERVED_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
+"""The kinds that PAWL-W003 reports. PAWL-W117 reports unhealthy workloads of other kinds."""
+
+
+class NodeBound(NamedTuple):
+    """The nodes that a workload's pods wait for, and the seconds that one pod needs to restart."""
+
+    nodes: tuple[str, ...]
+    restart_seconds: float
 
 
 class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,12 +49,16 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
     `pods`: on each pod ("namespace/name") of two budgets. `down`: the workloads that miss pods
     while they move. `drain_seconds`: until each node's pods are Ready elsewhere, and have gone.
     `unread`: why nothing is known, and then nothing else is. `unread_objects`: single objects
-    that could not be read, and that the forecast leaves out."""
+    that could not be read, and that the forecast leaves out. `unhealthy`: the workloads that have
+    pods that are not Ready, each with the Services that select it. `node_bound`: the workloads
+    whose pods wait for their node."""
 
     budgets: dict[str, Obstacle] = {}
     pods: dict[str, Obstacle] = {}
     down: frozenset[str] = frozenset()
     drain_seconds: dict[str, float] = {}
+    unhealthy: dict[str, tuple[str, ...]] = {}
+    node_bound: dict[str, NodeBound] = {}
     others: tuple[Obstacle, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
     unread: tuple[Unread, ...] = ()
@@ -102,6 +110,7 @@ def forecast_drains(
     moving = [w for w in made.workloads if w.moving]
     budgets: dict[str, Obstacle] = {}
     pods: dict[str, Obstacle] = {}
+    unhealthy: dict[str, tuple[str, ...]] = {}
     others = []
     for o in made.obstacles:
         if o.code == "W101":
@@ -110,9 +119,14 @@ def forecast_drains(
                 budgets[o.subject] = o
         elif o.code == "W102":
             pods.update({p.key: o for p in facts.pods if p.owner == o.workload})
+        elif o.code == "W117":
+            behind = made.graph.behind
+            unhealthy[o.workload] = tuple(s for s in behind if o.workload in behind[s])
+            if o.workload.split("/")[1] not in OBSERVED_KINDS:
+                others.append(o)
         elif o.code not in SAID_ELSEWHERE:
-            soft = o.code in SOFT or (not replaced and o.code in COMES_BACK)
-            others.append(replace(o, severity=_softer(o.severity)) if soft else o)
+            others.append(o)
+    restarts = {w.key: w.seconds for w in moving}
     if replaced:
         others += _zones_apart(facts, state, nodes, moving)
     return DrainForecast(
@@ -120,6 +134,10 @@ def forecast_drains(
         pods=pods,
         down=frozenset(w.key for w in moving if w.dip > 0 or w.method in ("wait", "decide")),
         drain_seconds={node: round(w.moving, 1) for w in made.waves for node in w.old},
+        unhealthy=unhealthy,
+        node_bound={
+            o.workload: NodeBound(o.nodes, restarts[o.workload]) for o in others if o.nodes
+        },
         others=tuple(others),
         temporary_changes=tuple(sorted(_changes_for(moving))),
         unread_objects=facts.unread,
@@ -162,11 +180,7 @@ def _scenario(facts: Workloads, nodes: Sequence[str], target: Target) -> Scenari
         return replace_all(facts, version=target.kubernetes, only=only, surge=1)
     old = [n for n in facts.nodes if n.name in only]
     back = tuple(successor(n, f"{n.name} again") for n in old)
-    return Scenario(old=tuple(n.name for n in old), new=back, surge=1)
-
-
-def _softer(severity: Severity) -> Severity:
-    return Severity.WARNING if severity is Severity.BLOCKER else severity
+    return Scenario(old=tuple(n.name for n in old), new=back, surge=1, in_place=True)
 
 
 def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:

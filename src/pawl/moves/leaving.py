@@ -86,8 +86,8 @@ class Leaving:
             policies=_by_namespace(f.policies),
             quotas=_by_namespace(f.quotas),
             hooks=f.hooks,
-            behind=self.graph.behind,
             patience=patience,
+            in_place=self.scenario.in_place,
         )
 
 

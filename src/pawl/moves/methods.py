@@ -28,7 +28,6 @@ from pawl.moves.find_obstacles import (
     of_operator,
     of_pods,
     of_two_budgets,
-    of_webhook,
 )
 from pawl.moves.obstacles import Obstacle, Resolution
 from pawl.workloads.classify import Class, class_of, operator_of
@@ -107,7 +106,6 @@ def decide(
             if found.resolution and found.resolution not in resolutions:
                 resolutions.append(found.resolution)
     obstacles += of_two_budgets(moving, around, surging)
-    obstacles += of_webhook(c, surging, around)
     at_once = _at_once(c, surging, moving, around, resolutions)
     if method == "evict":
         notes.append(_dip(every, at_once))
@@ -239,8 +237,8 @@ def _bare(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Decisio
             workload=c.key,
             uid=moving[0].uid if moving else "",
             forever=True,
-            message="has no controller: nobody makes it again elsewhere, and a drain refuses it.",
-            remedy="Delete it, run it from a controller, or approve its end with the plan.",
+            message="has no controller, so the drain deletes it permanently.",
+            remedy="Delete the pod, or run it from a Deployment or Job.",
         )
     )
     return Decision(
@@ -273,7 +271,8 @@ def _job(
                     severity=Severity.WARNING,
                 )
             )
-    if moving and not c.ignores_disruption:
+    running = not all(p.waiting for p in moving)  # otherwise PAWL-W117 reports the Job
+    if running and not c.ignores_disruption:
         fatal = c.backoff_limit == 0
         obstacles.append(
             Obstacle(
@@ -286,7 +285,7 @@ def _job(
                 resolution="wait",
             )
         )
-    if moving and c.deadline is None and not c.suspended:
+    if running and c.deadline is None and not c.suspended:
         obstacles.append(
             Obstacle(
                 code="W118",

@@ -14,12 +14,13 @@ from msgspec.structs import force_setattr
 from pawl.model.findings import Finding, Severity
 from pawl.workloads.facts import Part
 
-Resolution = Literal["surge", "scale", "always-allow", "operator", "wait", ""]
+Resolution = Literal["surge", "scale", "always-allow", "operator", "retry", "wait", ""]
 RESOLUTIONS: dict[Resolution, str] = {
     "surge": "a new pod is Ready before the old one goes",
     "scale": "one replica more for the time of the move, taken back afterwards",
     "always-allow": "unhealthyPodEvictionPolicy: AlwaysAllow for the time of the move",
     "operator": "its operator moves it",
+    "retry": "pawl cordons the node and retries the eviction until the operator allows it",
     "wait": "it is waited for",
 }
 """In the order in which they are considered. All else is a person's to do: its remedy says what."""
@@ -45,13 +46,19 @@ CODES: dict[str, str] = {
     "W118": "a job without an end",
     "W119": "nothing tells when a new pod serves",
     "W120": "a scheduler that cannot be simulated",
+    "W121": "a pod is down until its node is upgraded",
 }
 """Codes of `pawl workloads`, each described in docs/workloads.md."""
+DEGRADED_REMEDY = "Fix it, or leave it as it is: the run does not wait for these pods."
+RETRY_REMEDY = (
+    "No action is needed. If the operator does not allow the eviction within "
+    "policy.timeouts.eviction, the run pauses and names the PDB."
+)
 
 
 class Obstacle(Part, frozen=True, kw_only=True):
     """`subject` is a pod, budget or webhook, else the workload itself. `resolution` is what the
-    plan does about it."""
+    plan does about it. `nodes` are the nodes that the workload's pods are bound to."""
 
     code: str
     subject: str = ""
@@ -62,6 +69,7 @@ class Obstacle(Part, frozen=True, kw_only=True):
     resolution: Resolution = ""
     severity: Severity = Severity.BLOCKER
     uid: str = ""
+    nodes: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         if not self.subject:

@@ -21,12 +21,14 @@ _PASSING = (
 
 class Scenario(Part, frozen=True, kw_only=True):
     """Old nodes in the order in which they go, each with its successor; `surge` of them in one
-    wave, 0 = all. `canary`: the first wave is one node alone."""
+    wave, 0 = all. `canary`: the first wave is one node alone. `in_place`: each successor is the
+    old node itself after its upgrade."""
 
     old: tuple[str, ...]
     new: tuple[Node, ...]
     surge: int = 0
     canary: bool = False
+    in_place: bool = False
 
     def waves(self) -> list[tuple[int, int]]:
         """Return each wave as a range of `old` and `new`."""

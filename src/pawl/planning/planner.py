@@ -36,6 +36,7 @@ from pawl.model.version import Minor, Version
 from pawl.planning import add_ons, restarts
 from pawl.planning.as_planned import as_planned, leaders
 from pawl.planning.control_plane import plan_control_plane
+from pawl.planning.downtime import with_downtime
 from pawl.planning.draft import Draft
 from pawl.planning.etcd import complete_etcd, plan_etcd
 from pawl.planning.nodes import plan_nodes
@@ -115,7 +116,7 @@ def plan(
         cluster=state.cluster,
         target=target,
         source=source_of(state),
-        findings=findings,
+        findings=with_downtime(findings, steps, facts.moves),
         waivers=used,
         notes=tuple(j for j in evidence.notes if j.item.category in URGENT) if evidence else (),
         asked=evidence.asked if evidence else (),

@@ -69,10 +69,6 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     wanted: int
     pending: str = ""
 
-    @property
-    def full(self) -> bool:
-        return self.ready >= self.wanted
-
 
 class Evicted(msgspec.Struct, frozen=True, kw_only=True):
     """`ok`: accepted, or already gone. Otherwise `why` is the API's sentence, `retry` whether

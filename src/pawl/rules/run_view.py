@@ -31,6 +31,7 @@ from pawl.model.events import (
     StepFailed,
     StepStarted,
     Waiting,
+    kept,
 )
 
 ENDED = ("done", "aborted")
@@ -43,6 +44,8 @@ GATES = "gates"
 """Who has paused a run, when measurements did."""
 USED_UP = "approval-used-up"
 """Name of the evidence that ends all earlier approvals of a plan. Its data is the digest."""
+UNHEALTHY = "unhealthy-workloads"
+"""Name of the evidence that lists the workloads that were unhealthy at preflight."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
@@ -134,6 +137,8 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     aborted: str = ""
     aborted_by: str = ""
     interrupted: tuple[str, ...] = ()
+    unhealthy_before: tuple[str, ...] = ()
+    """The workloads ("namespace/Kind/name") that were unhealthy at preflight."""
     waiting: str = ""
     waiting_since: float | None = None
     """Since when the cluster has not been well enough, without a step being done or begun in
@@ -366,6 +371,9 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
             return replace(view, quarantined={**view.quarantined, event.node: event.why})
         case Evidence(name=name, data=data) if name == USED_UP:
             return replace(view, approvals=tuple(a for a in view.approvals if a[0] != data))
+        case Evidence(name=name) if name == UNHEALTHY:
+            found = kept([event], UNHEALTHY, tuple[str, ...])
+            return replace(view, unhealthy_before=found[0] if found else ())
         case Evidence():
             return view
         case _:

@@ -280,4 +280,17 @@ def _budgets(world: World) -> tuple[DisruptionBudget, ...]:
         )
         for d in world.pods.deployments
         if d.minimum is not None
+    ) + tuple(
+        DisruptionBudget(
+            namespace=p.namespace,
+            name=p.budget.name,
+            allowed=0,
+            healthy=1,
+            desired_healthy=1,
+            expected=1,
+            selected=(f"{p.namespace}/{p.name}",),
+            operator=p.owner,
+        )
+        for p in world.pods.pods.values()
+        if p.budget
     )

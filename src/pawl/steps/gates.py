@@ -35,7 +35,7 @@ from pawl.rules import checks, gate_condition, interrupted, invariants, skew
 from pawl.rules.checks import hosts
 from pawl.rules.drift import names
 from pawl.rules.root_causes import root_causes
-from pawl.rules.run_view import RunView
+from pawl.rules.run_view import UNHEALTHY, RunView
 from pawl.steps import etcd_health, programs
 from pawl.steps.backup import renewed
 from pawl.steps.executors import performs
@@ -129,6 +129,10 @@ async def _forbidding(ctx: Context) -> tuple[list[str], bool, str]:
         for x in (unplanned_changes(ctx.plan.temporary_changes, moves) if moves else ())
     ]
     reasons += ended
+    unhealthy = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if w.ready < w.desired}
+    unhealthy.update(moves.unhealthy if moves else ())
+    if unhealthy and not reasons:
+        ctx.evidence(UNHEALTHY, sorted(unhealthy))
     warnings = sum(f.severity is Severity.WARNING for f in findings)
     note = f"nothing forbids the run; {counted(warnings, 'warning')}."
     return reasons, mends, note

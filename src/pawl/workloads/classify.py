@@ -15,15 +15,12 @@ from typing import Literal
 
 from pawl.workloads.facts import Controller, Hook
 from pawl.workloads.gather import BARE, STATIC
+from pawl.workloads.owners import BUILT_IN
 
 Class = Literal[
     "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout", "ReplicaSet",
     "ReplicationController", "bare", "static", "operator",
 ]  # fmt: skip
-BUILT_IN = (
-    "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout", "ReplicaSet",
-    "ReplicationController",
-)  # fmt: skip
 
 
 class Tier(enum.IntEnum):

@@ -276,9 +276,13 @@ class Controller(Part, frozen=True, kw_only=True):
 
 
 class Budget(Named, frozen=True, kw_only=True):
-    """A PodDisruptionBudget. `min_available` and `max_unavailable` are "2", "50%" or ""."""
+    """A PodDisruptionBudget. `min_available` and `max_unavailable` are "2", "50%" or "".
+
+    `operator` is "Kind/name" of the custom resource that owns the PDB, or "".
+    """
 
     selector: Selector | None = None
+    operator: str = ""
     min_available: str = ""
     max_unavailable: str = ""
     always_allow: bool = False
@@ -372,6 +376,7 @@ class Hook(Part, frozen=True, kw_only=True):
     """An admission webhook with a Service of the cluster as its backend.
 
     `evictions`: its rules match the creation of `pods/eviction`, so it decides over drains.
+    `namespaces` and `objects` are its two selectors. `conditional`: it has matchConditions.
     """
 
     name: str
@@ -379,6 +384,9 @@ class Hook(Part, frozen=True, kw_only=True):
     fails_closed: bool = True
     pods: bool = False
     evictions: bool = False
+    namespaces: Selector = Selector()
+    objects: Selector = Selector()
+    conditional: bool = False
 
 
 class Quota(Named, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from msgspec import field
 
 from pawl.workloads.facts import Requirement, Selector
 from pawl.workloads.kinds import qualified
+from pawl.workloads.owners import is_custom
 
 
 class Api(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
@@ -42,6 +43,11 @@ class BriefMeta(Api, frozen=True, kw_only=True):
     def controller(self) -> OwnerPart | None:
         """The owner that makes and ends the object."""
         return next((o for o in self.owners or () if o.controller), None)
+
+    @property
+    def custom_owner(self) -> str:
+        """The "Kind/name" of a custom resource that owns the object, or ""."""
+        return next((f"{o.kind}/{o.name}" for o in self.owners or () if is_custom(o.kind)), "")
 
 
 class MetaPart(BriefMeta, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ from pawl.workloads.object_parts import (
     Api,
     ConditionPart,
     MetaPart,
+    NameRef,
     NodeTermsPart,
     RequirementPart,
     SelectorPart,
@@ -308,12 +309,15 @@ class HookRulePart(Api, frozen=True, kw_only=True):
     groups: tuple[str, ...] = field(name="apiGroups", default=())
     versions: tuple[str, ...] = field(name="apiVersions", default=())
     resources: tuple[str, ...] = ()
+    scope: str = "*"
 
     def matches(self, group: str, resource: str) -> bool:
         """Return whether it matches "pods" or "pods/eviction" of a group. "pods/*" matches both
         (apiserver, pkg/admission/plugin/webhook/predicates/rules/rules.go)."""
         name, _, sub = resource.partition("/")
         wanted = {resource, f"{name}/*", "*/*", f"*/{sub}" if sub else "*"}
+        if self.scope == ("Namespaced" if name == "nodes" else "Cluster"):
+            return False
         return bool({group, "*"} & set(self.groups)) and bool(wanted & set(self.resources))
 
 
@@ -323,6 +327,8 @@ class HookEntryPart(Api, frozen=True, kw_only=True):
     failure_policy: str = "Fail"
     rules: tuple[HookRulePart, ...] | None = None
     namespaces: SelectorPart | None = field(name="namespaceSelector", default=None)
+    objects: SelectorPart | None = field(name="objectSelector", default=None)
+    match_conditions: tuple[NameRef, ...] | None = None
 
 
 class HooksPart(Api, frozen=True, kw_only=True):

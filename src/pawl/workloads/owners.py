@@ -10,6 +10,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 HASH, ROLLOUT_HASH = "pod-template-hash", "rollouts-pod-template-hash"
+BUILT_IN = (
+    "Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Rollout", "ReplicaSet",
+    "ReplicationController",
+)  # fmt: skip
+"""The workload controllers whose behavior pawl knows."""
+
+
+def is_custom(kind: str) -> bool:
+    """Return whether an owner of this kind is a custom resource, which an operator reconciles."""
+    return kind not in ("", "Node", "Pod", "Namespace", "ConfigMap", "Secret", "Service", *BUILT_IN)
 
 
 def above(kind: str, name: str, labels: Mapping[str, str] | None) -> tuple[str, str]:

@@ -23,6 +23,7 @@ from pawl.workloads.facts import (
     Volume,
 )
 from pawl.workloads.kinds import qualified
+from pawl.workloads.object_parts import SelectorPart
 from pawl.workloads.quantity import amount, parse, resource
 from pawl.workloads.shapes import NOTHING, node_terms
 
@@ -112,6 +113,7 @@ def budget(item: o.BudgetPart) -> Budget:
         namespace=item.metadata.namespace,
         name=item.metadata.name,
         selector=item.spec.selector.fact() if item.spec.selector else None,
+        operator=item.metadata.custom_owner,
         min_available=amount(item.spec.min_available),
         max_unavailable=amount(item.spec.max_unavailable),
         always_allow=item.spec.unhealthy == "AlwaysAllow",
@@ -182,6 +184,9 @@ def hooks(item: o.HooksPart) -> Iterator[Hook]:
             fails_closed=hook.failure_policy == "Fail",
             pods=any(r.matches("", "pods") for r in rules),
             evictions=any(r.matches("", "pods/eviction") for r in rules),
+            namespaces=(hook.namespaces or SelectorPart()).fact(),
+            objects=(hook.objects or SelectorPart()).fact(),
+            conditional=bool(hook.match_conditions),
         )
 
 

@@ -39,7 +39,7 @@ class Surroundings(Part, frozen=True, kw_only=True):
     policies: Mapping[str, Sequence[Policy]]
     quotas: Mapping[str, Sequence[Quota]]
     hooks: Sequence[Hook]
-    behind: Mapping[str, Sequence[str]]
-    """A Service's key to the workloads behind it."""
     patience: float
     """Seconds that a drain waits for one pod."""
+    in_place: bool = False
+    """Whether each node returns with its disk after the drain."""

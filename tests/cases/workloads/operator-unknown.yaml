@@ -1,5 +1,5 @@
-# An operator that names no primary, and a budget that never allows.
-# expect: W101 forever blocker
+# The operator of these pods decides when they move, so the eviction is retried.
+# expect: W101 forever retry
 # expect: method q operator
 ---
 apiVersion: v1

@@ -1,5 +1,5 @@
 # Six hours of grace, and a drain that waits a quarter of one.
-# expect: W112 blocker
+# expect: W112 warning
 # expect: method web surge
 ---
 apiVersion: apps/v1

@@ -1,4 +1,5 @@
-# … but a second one is Ready before: nothing is in the way.
+# A surge does not prevent the deadlock, because a drain can fall back to eviction.
+# expect: W109 forever blocker
 # expect: method web surge
 ---
 apiVersion: apps/v1

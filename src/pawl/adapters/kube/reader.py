@@ -11,11 +11,11 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
-from pawl.adapters.kube.client import KubeClient, KubeRefused
-from pawl.adapters.kube.objects import LeaseObject, Slice, WorkloadObject
-from pawl.adapters.kube.paths import segment
+from pawl.adapters.kube.client import KubeClient
+from pawl.adapters.kube.objects import LeaseObject, WorkloadObject
 from pawl.adapters.kube.pods import CORDONED_BY
 from pawl.adapters.kube.rollouts import as_add_on
+from pawl.adapters.kube.webhooks import read_webhooks
 from pawl.model.errors import PawlError
 from pawl.model.facts.cluster import (
     AddOn,
@@ -29,31 +29,20 @@ from pawl.model.facts.cluster import (
 from pawl.model.settings.machines import HostConfig
 from pawl.model.version import reported
 from pawl.ports.lease import LEASES
+from pawl.workloads.facts import names_primary
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.objects import (
     BudgetPart,
     BudgetStatusPart,
-    HookEntryPart,
     HooksPart,
-    NamespacePart,
     NodePart,
 )
-from pawl.workloads.owners import above
+from pawl.workloads.owners import above, is_custom
 from pawl.workloads.pod_objects import PlacedPod
 
 T = TypeVar("T")
 HOOKS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
 SETS = ("Deployment", "StatefulSet", "DaemonSet")
-NEEDED_TO_MOVE = (
-    ("", "pods"),
-    ("", "pods/binding"),
-    ("", "pods/eviction"),
-    ("", "nodes"),
-    ("apps", "replicasets"),
-    ("coordination.k8s.io", "leases"),
-    ("discovery.k8s.io", "endpointslices"),
-)
-"""What must be written for a pod to leave one node and serve from another."""
 
 
 class PodFact(msgspec.Struct, frozen=True, gc=False):
@@ -138,7 +127,7 @@ class KubeReader:
         closing = [c for cs in configured for c in cs]
         return KubeFacts(
             nodes=_nodes(nodes, held, hosts),
-            budgets=_budgets(budgets, pods),
+            budgets=_budgets(budgets, pods, by_kind),
             workloads=_workloads(by_kind, pods),
             add_ons=tuple(
                 as_add_on(kind, o)
@@ -146,7 +135,7 @@ class KubeReader:
                 for o in objects
                 if f"{o.metadata.namespace}/{kind}/{o.metadata.name}" in self._add_ons
             ),
-            webhooks=await part("webhook backends", self._webhooks(closing), ()),
+            webhooks=await part("webhook backends", read_webhooks(self._client, closing, pods), ()),
             leases=_holders(leaders),
             unread=tuple(unread),
         )
@@ -186,75 +175,6 @@ class KubeReader:
                     )
                 )
         return found
-
-    async def _webhooks(self, configured: Iterable[HooksPart]) -> tuple[Webhook, ...]:
-        """Those that fail closed and whose backend is a Service of this cluster."""
-        wanted: dict[str, tuple[HookEntryPart, tuple[str, str]]] = {}
-        for configuration in configured:
-            for hook in configuration.webhooks or ():
-                service = hook.client_config.service
-                if hook.failure_policy == "Fail" and service:
-                    name = f"{configuration.metadata.name}/{hook.name}"
-                    wanted[name] = hook, (service.namespace, service.name)
-        services = sorted({service for _, service in wanted.values()})
-        nodes = dict(
-            zip(
-                services, await asyncio.gather(*(self._backends(*s) for s in services)), strict=True
-            )
-        )
-        spaces = sorted(
-            {space for hook, (space, _) in wanted.values() if hook.namespaces is not None}
-        )
-        labels = dict(
-            zip(spaces, await asyncio.gather(*(self._labels(s) for s in spaces)), strict=True)
-        )
-        return tuple(
-            Webhook(
-                name=name,
-                service="/".join(service),
-                nodes=nodes[service],
-                holds=tuple(
-                    resource
-                    for group, resource in NEEDED_TO_MOVE
-                    if any(rule.matches(group, resource) for rule in hook.rules or ())
-                ),
-                own_namespace=hook.namespaces is None
-                or hook.namespaces.matches(labels[service[0]]),
-            )
-            for name, (hook, service) in sorted(wanted.items())
-        )
-
-    async def _labels(self, namespace: str) -> dict[str, str]:
-        try:
-            path = f"/api/v1/namespaces/{segment(namespace)}"
-            found = await self._client.get(path, NamespacePart)
-        except KubeRefused as error:
-            if error.code == 404:  # a webhook may name what is not there any more, or never was
-                return {}
-            raise
-        return found.metadata.labels or {}
-
-    async def _backends(self, namespace: str, service: str) -> tuple[str, ...]:
-        try:
-            slices = await self._client.every(
-                f"/apis/discovery.k8s.io/v1/namespaces/{segment(namespace)}/endpointslices",
-                Slice,
-                {"labelSelector": f"kubernetes.io/service-name={service}"},
-            )
-        except KubeRefused as error:
-            if error.code in (400, 404):
-                return ()
-            raise
-        return tuple(
-            sorted(
-                {
-                    e.node_name
-                    for s in slices
-                    for e in s.endpoints or ()
-                    if e.node_name and e.conditions.ready is not False
-                }
-            )
-        )
 
 
 def _owner(pod: PlacedPod) -> tuple[str, str]:
@@ -320,16 +240,35 @@ def _nodes(
 
 
 def _budgets(
-    budgets: Iterable[BudgetPart], pods: Iterable[PodFact]
+    budgets: Iterable[BudgetPart], pods: Iterable[PodFact], sets: Mapping[str, list[WorkloadObject]]
 ) -> tuple[DisruptionBudget, ...]:
     by_namespace: dict[str, list[PodFact]] = defaultdict(list)
     for pod in pods:
         if not pod.finished:
             by_namespace[pod.namespace].append(pod)
+    owners = {
+        (o.metadata.namespace, kind, o.metadata.name): o.metadata.custom_owner
+        for kind, objects in sets.items()
+        for o in objects
+    }
+
+    def operator(b: BudgetPart, selected: Sequence[PodFact]) -> str:
+        """Apply the rule of `pawl.moves.find_obstacles.budget_operator` to the cluster state."""
+        if len(selected) == 1 and names_primary(selected[0].labels):
+            peers = by_namespace[b.metadata.namespace]
+            if sum(p.owner == selected[0].owner for p in peers) == 1:
+                return ""
+        of_pods = {
+            "/".join(p.owner) if is_custom(p.owner[0]) else owners.get((p.namespace, *p.owner), "")
+            for p in selected
+        }
+        return b.metadata.custom_owner or ("" if b.sync_failed else min(of_pods, default=""))
 
     def fact(b: BudgetPart) -> DisruptionBudget:
         status = b.status or BudgetStatusPart()
         selector = b.spec.selector.fact() if b.spec.selector else None
+        peers = by_namespace[b.metadata.namespace]
+        selected = [p for p in peers if selector is not None and selector.matches(p.labels)]
         return DisruptionBudget(
             namespace=b.metadata.namespace,
             name=b.metadata.name,
@@ -341,11 +280,8 @@ def _budgets(
             min_available=_text(b.spec.min_available),
             observed=bool(status.observed_generation),
             sync_failed=b.sync_failed,
-            selected=tuple(
-                f"{p.namespace}/{p.name}"
-                for p in by_namespace[b.metadata.namespace]
-                if selector is not None and selector.matches(p.labels)
-            ),
+            selected=tuple(f"{p.namespace}/{p.name}" for p in selected),
+            operator=operator(b, selected),
         )
 
     return tuple(fact(b) for b in budgets)

@@ -30,6 +30,7 @@ from pawl.compat.scan.facts import (
     Served,
     Stored,
 )
+from pawl.model.findings import Severity
 
 SHOWN = 100
 """Objects that are listed one by one of those with the same rule, API, grade and evidence kind; an
@@ -145,16 +146,28 @@ class Collector:
         objects_read = self._counts.pop("objects", 0)
         scope = [f"{objects_read:,} live objects"]
         scope += [f"{n} {what}" for what, n in sorted(self._counts.items())]
+        findings = self.findings()
+        explained = set(filter(None, map(_unreadable_path, findings)))
         return Report(
             tool="pawl scan",
             target=self._judge.target,
             knowledge_as_of=knowledge.as_of,
-            findings=self.findings(),
-            not_read=tuple(self._missed.values()),
+            findings=findings,
+            not_read=tuple(n for n in self._missed.values() if n.path not in explained),
             notes=tuple(dict.fromkeys(self._notes)),
             objects=objects_read,
             scope=", ".join(scope),
         )
+
+
+def _unreadable_path(found: LintFinding) -> str | None:
+    """Return the source that cannot be read because of this finding, or None."""
+    if found.rule == "apiservice-dead":
+        version, _, group = found.name.partition(".")
+        return f"live/{group}/{version}"
+    if found.rule == "crd-conversion-dead" and found.severity is Severity.BLOCKER:
+        return f"live/{found.name}"
+    return None
 
 
 def _sort_of(path: str) -> str:

@@ -43,17 +43,20 @@ def definition(fact: Definition, now: float, days: float) -> Iterator[LintFindin
             "the CRD without it is refused until they are rewritten",
             fact.owner,
         )
+    # With a single version, the API server never calls the conversion webhook.
+    converts = len({*fact.stored, *(v.name for v in fact.versions if v.served or v.storage)}) > 1
     if fact.webhook and fact.backend and (why := _dead(fact.backend)):
         yield _finding(
             "crd-conversion-dead",
-            Severity.BLOCKER,
+            Severity.BLOCKER if converts else Severity.WARNING,
             *_CRD,
             fact.name,
             f"its conversion webhook {fact.webhook} {why}: no {fact.kind} stored in another "
             "version can be read or written, and clean-up of namespaces stalls",
             fact.owner,
         )
-    yield from _certificate(fact.ca_expires, now, days, *_CRD, fact.name, "conversion webhook")
+    about = *_CRD, fact.name
+    yield from _certificate(fact.ca_expires, now, days, *about, "conversion webhook", converts)
 
 
 def api_service(fact: ApiServiceFact, now: float, days: float) -> Iterator[LintFinding]:
@@ -61,12 +64,12 @@ def api_service(fact: ApiServiceFact, now: float, days: float) -> Iterator[LintF
     if not fact.available:
         yield _finding(
             "apiservice-dead",
-            Severity.BLOCKER,
+            Severity.WARNING,
             *about,
-            f"its backend {fact.service} is unavailable ({fact.why or 'no reason given'}): "
-            "discovery is incomplete, and deletion of namespaces and garbage collection stall",
+            f"its backend {fact.service} is unavailable ({fact.why or 'no reason given'}), so its "
+            "resources were not scanned and namespace deletion can stall",
         )
-    yield from _certificate(fact.ca_expires, now, days, *about, "backend")
+    yield from _certificate(fact.ca_expires, now, days, *about, "backend", False)
 
 
 def hook(fact: Hook, verdicts: ApiVerdicts, now: float, days: float) -> Iterator[LintFinding]:
@@ -77,7 +80,9 @@ def hook(fact: Hook, verdicts: ApiVerdicts, now: float, days: float) -> Iterator
     if found and any(verdicts.goes(row.api_version, row.resource) for row in found.rows):
         message = found.told(f"webhook {fact.name}", verdicts.target)
         yield _finding("webhook-rule-gone", Severity.WARNING, *about, message, fact.owner)
-    yield from _certificate(fact.ca_expires, now, days, *about, f"webhook {fact.name}")
+    yield from _certificate(
+        fact.ca_expires, now, days, *about, f"webhook {fact.name}", fact.fails_closed
+    )
 
 
 def stored(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
@@ -116,8 +121,20 @@ def _dead(backend: Backend) -> str:
 
 
 def _certificate(
-    expires: float | None, now: float, days: float, api: str, kind: str, name: str, what: str
+    expires: float | None,
+    now: float,
+    days: float,
+    api: str,
+    kind: str,
+    name: str,
+    what: str,
+    required: bool,
 ) -> Iterator[LintFinding]:
+    """Yield a finding for a CA bundle that expires soon or has expired.
+
+    An expired bundle is a blocker if the backend is `required` for other requests: existing
+    connections hide the expiry until the API server restarts.
+    """
     if expires is None or expires - now > days * 86400:
         return
     left = (expires - now) / 86400
@@ -126,7 +143,7 @@ def _certificate(
         when = f"ended {counted(round(-left), 'day')} ago"
     yield _finding(
         "certificate-expiring",
-        Severity.BLOCKER if left < 0 else Severity.WARNING,
+        Severity.BLOCKER if left < 0 and required else Severity.WARNING,
         api,
         kind,
         name,

@@ -174,6 +174,7 @@ class Hook(ScanFact, frozen=True, kw_only=True):
     configuration: str
     name: str
     rules: tuple[HookRulePart, ...] = ()
+    fails_closed: bool = True
     ca_expires: float | None = None
     owner: str = ""
 

@@ -205,15 +205,13 @@ def _stuck(seen: Seen, now: float) -> Iterator[LintFinding]:
         return
     waits = f"waits for {', '.join(seen.finalizers)}" if seen.finalizers else "is not gone"
     message = f"has been in deletion for {_age(late)} and {waits}"
-    severity = Severity.WARNING
     if seen.kind in _HOLDS_DRAIN:
-        severity = Severity.BLOCKER
-        message += ": the drain of its node waits for it"
+        message += ": a drain of its node may wait for it"
     elif seen.kind == "PersistentVolumeClaim" and "kubernetes.io/pvc-protection" in seen.finalizers:
         message += ": it goes when its pod is moved, and the pod cannot start again"
     yield LintFinding(
         rule="finalizer-stuck",
-        severity=severity,
+        severity=Severity.WARNING,
         path=path_of(seen),
         line=0,
         api_version=seen.api_version,

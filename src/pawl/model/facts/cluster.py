@@ -309,6 +309,8 @@ class DisruptionBudget(Fact, frozen=True, kw_only=True):
     """Why its controller cannot compute it (condition DisruptionAllowed, reason SyncFailed)."""
     observed: bool = True
     """Whether the controller has computed the numbers at all."""
+    operator: str = ""
+    """The custom resource ("Kind/name") whose operator can open the PDB during a drain, or ""."""
 
 
 class Workload(Fact, frozen=True, kw_only=True):
@@ -341,15 +343,16 @@ class Webhook(Fact, frozen=True, kw_only=True):
     """An admission webhook that fails closed, and the nodes its backend's ready pods run on.
 
     `holds` are resources that it matches and that moving a pod needs ("pods", "leases");
-    `own_namespace`: it matches its backend's own namespace, so that its pods cannot come back
-    without it.
+    `blocks_backend`: it matches the creation of its own backend's pods. `in_use`: its selectors
+    match existing objects.
     """
 
     name: str
     service: str
     nodes: tuple[str, ...] = ()
     holds: tuple[str, ...] = ("pods",)
-    own_namespace: bool = True
+    blocks_backend: bool = True
+    in_use: bool = True
 
 
 class ClusterState(Fact, frozen=True, kw_only=True):

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from msgspec import structs
 
 from pawl.model.facts import marks
+from pawl.model.findings import Severity
 from pawl.moves.leaving import Leaving
 from pawl.moves.methods import Decision
 from pawl.moves.obstacles import Obstacle
@@ -61,7 +62,10 @@ def find_places(
         for name in scenario.old[a:b]:
             sim.retire(name)
     sim.check()
-    found.obstacles = [_no_place(key, *r) for key, r in refused.items()]
+    found.obstacles = [
+        _no_place(key, why, count, serving=any(p.ready for p in leaving.moving[key]))
+        for key, (why, count) in refused.items()
+    ]
     return found
 
 
@@ -88,7 +92,7 @@ def _place(sim: Simulation, pod: Pod, beside: bool) -> tuple[str, str]:
         raise
 
 
-def _no_place(key: str, why: str, count: int) -> Obstacle:
+def _no_place(key: str, why: str, count: int, *, serving: bool) -> Obstacle:
     pods = f"{count} of its pods" if count > 1 else "a pod of it"
     return Obstacle(
         code="W104",
@@ -96,6 +100,7 @@ def _no_place(key: str, why: str, count: int) -> Obstacle:
         forever=True,
         message=f"{pods} would find no place once the old nodes are closed: {why}",
         remedy="Give it room or loosen the rule that keeps it out, before any node is closed.",
+        severity=Severity.BLOCKER if serving else Severity.WARNING,
     )
 
 

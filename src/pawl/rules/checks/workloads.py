@@ -6,13 +6,15 @@ from collections import Counter
 from collections.abc import Iterator
 
 from pawl.model.facts import marks
-from pawl.model.facts.cluster import DisruptionBudget, Workload
+from pawl.model.facts.add_ons import OF_KUBEADM
+from pawl.model.facts.cluster import DisruptionBudget, Webhook
 from pawl.model.findings import Finding, finding
-from pawl.model.planned_change import PlannedChange
-from pawl.moves.forecast import DrainForecast
-from pawl.moves.obstacles import RESOLUTIONS
+from pawl.moves.forecast import DrainForecast, nodes_to_drain
+from pawl.moves.obstacles import DEGRADED_REMEDY, RESOLUTIONS, RETRY_REMEDY
 from pawl.rules import interrupted
+from pawl.rules.add_ons import going_along
 from pawl.rules.checks.facts import Facts, check
+from pawl.workloads.webhooks import DEADLOCK, DEADLOCK_REMEDY
 
 
 def never_allows(budget: DisruptionBudget) -> bool:
@@ -64,6 +66,14 @@ def budgets(facts: Facts) -> Iterator[Finding]:
         subject = f"PodDisruptionBudget {b.namespace}/{b.name}"
         if facts.moves is not None and facts.moves.known:
             yield from _forecast(facts.moves, b, subject)
+        elif b.operator and never_allows(b):
+            yield finding(
+                "W001",
+                subject,
+                f"allows no eviction until the operator of {b.operator} opens it.",
+                RETRY_REMEDY,
+                warn=True,
+            )
         elif b.sync_failed and never_allows(b):
             yield finding(
                 "W001",
@@ -102,6 +112,8 @@ def _forecast(moves: DrainForecast, b: DisruptionBudget, subject: str) -> Iterat
             seen.remedy or "None needed.",
             warn=bool(seen.resolution),
         )
+    elif any(o.subject == subject for o in moves.others):
+        return  # PAWL-W103 reports it
     elif b.expected and b.allowed <= 0 and not never_allows(b):
         yield _used_up(b, subject)
 
@@ -142,44 +154,30 @@ def overlapping(facts: Facts) -> Iterator[Finding]:
             )
 
 
-def _lost_already(moves: DrainForecast | None, w: Workload) -> bool:
-    """Return whether the workload has no Ready pod and the plan relaxes its budget."""
-    key = f"{w.namespace}/{w.kind}/{w.name}"
-    letting = PlannedChange(what="always-allow", workload=key)
-    return moves is not None and w.ready == 0 and letting in moves.temporary_changes
-
-
 @check(W003="a workload is degraded already", W005="a workload has a single replica")
 def workloads(facts: Facts) -> Iterator[Finding]:
+    """Find workloads that are already unhealthy, and single replicas that a drain takes down."""
 
-    def down(w: Workload) -> bool:
+    def goes_down(key: str) -> bool:
         moves = facts.moves
-        key = f"{w.namespace}/{w.kind}/{w.name}"
-        return moves is None or not moves.known or key in moves.down
+        if moves is None or not moves.known:
+            return True
+        return key in moves.down and key not in moves.node_bound  # PAWL-W121 reports the latter
 
-    moving = any(interrupted.node(n) or marks.closed(n) for n in facts.state.nodes)
+    draining = any(interrupted.node(n) or marks.closed(n) for n in facts.state.nodes)
     for w in facts.state.workloads:
-        subject = f"{w.kind} {w.namespace}/{w.name}"
-        if w.ready < w.desired and _lost_already(facts.moves, w):
-            yield finding(
-                "W003",
-                subject,
-                f"has none of {w.desired} pods ready: moving it loses nothing.",
-                "Fix it, or leave it as it is.",
-                warn=True,
-            )
-        elif w.ready < w.desired:
-            yield finding(
-                "W003",
-                subject,
-                f"has {w.ready} of {w.desired} pods ready.",
-                "Wait: pawl's own drain moves its pods."
-                if moving
-                else "Fix it first, or have its owner waive this: what was broken before cannot be "
-                "told from what broke.",
-                warn=moving or not facts.touches_nodes,
-            )
-        elif facts.touches_nodes and w.desired == 1 and w.kind != "DaemonSet" and down(w):
+        key, subject = f"{w.namespace}/{w.kind}/{w.name}", f"{w.kind} {w.namespace}/{w.name}"
+        if w.ready < w.desired:
+            message = f"has {w.ready} of {w.desired} pods ready."
+            if draining:
+                remedy = "Wait until the drain that pawl started has finished."
+                yield finding("W003", subject, message, remedy, warn=True)
+            elif _kubeadm_upgrades(facts, key):
+                message += " The plan upgrades this add-on, and its rollout could not complete."
+                yield finding("W003", subject, message, "Fix its pods before the upgrade.")
+            elif not _reported_elsewhere(facts, key):
+                yield finding("W003", subject, message, DEGRADED_REMEDY, warn=True)
+        elif facts.touches_nodes and w.desired == 1 and w.kind != "DaemonSet" and goes_down(key):
             yield finding(
                 "W005",
                 subject,
@@ -189,34 +187,71 @@ def workloads(facts: Facts) -> Iterator[Finding]:
             )
 
 
+def _kubeadm_upgrades(facts: Facts, workload: str) -> bool:
+    """Return whether the plan lets kubeadm upgrade this workload (CoreDNS or kube-proxy)."""
+    if workload not in OF_KUBEADM or any(a.workload == workload for a in facts.config.add_ons):
+        return False
+    add_on = facts.state.add_on(workload)
+    return facts.touches_nodes and add_on is not None and not add_on.kept_by_others
+
+
+def _reported_elsewhere(facts: Facts, workload: str) -> bool:
+    """Return whether a more specific finding already reports this unhealthy workload."""
+    if any(a.workload == workload for a in going_along(facts.target, facts.config)):
+        return True  # PAWL-N012
+    if facts.moves is None:
+        return False
+    if any(o.code == "W103" and o.workload == workload for o in facts.moves.others):
+        return True
+    scan = facts.evidence.scan if facts.evidence else ()
+    backends = {w.service for w in facts.state.webhooks if not w.nodes}
+    for found in (f for f in scan if f.code in ("PAWL-S012", "PAWL-S013")):
+        backends.update(found.message.split())  # the message names the Service
+    return not backends.isdisjoint(facts.moves.unhealthy.get(workload, ()))
+
+
 @check(W004="a webhook that fails closed hangs on one node")
 def webhooks(facts: Facts) -> Iterator[Finding]:
-    """Find webhooks that refuse requests while the node of their only backend is drained.
+    """Find webhooks that fail closed and whose backend is down, or runs on a single node.
 
-    The plan is refused if the webhook also matches the pods that would replace its own backend. One
-    that leaves out its own namespace, or matches nothing that moving a pod needs, recovers by
-    itself.
+    A backend on a single node blocks the plan only if the webhook matches the backend's own pods.
+    Any other backend restarts on another node.
     """
+    drained = nodes_to_drain(facts.state, facts.target)
+    # A scan through the API alone may not know the node. It then counts as drained.
+    untouched = {n.name for n in facts.state.nodes}.difference(drained)
     for w in facts.state.webhooks:
         subject = f"webhook {w.name}"
         if not w.nodes:
             yield finding(
                 "W004",
                 subject,
-                f"fails closed and its backend {w.service} has no ready pod: every request it "
-                "matches is refused now.",
-                "Bring the backend back, or set failurePolicy: Ignore.",
-                warn=not w.holds,
+                f"fails closed and its backend {w.service} has no ready pod, so the API server "
+                "rejects every request that the webhook matches.",
+                "Restore the backend, set failurePolicy: Ignore, or delete the webhook "
+                "configuration if it is no longer used.",
+                warn=not _rejects_upgrade_requests(facts, w),
             )
-        elif len(set(w.nodes)) == 1 and facts.touches_nodes:
-            deadlock = bool(w.holds) and w.own_namespace
-            what = f" and matches {', '.join(w.holds)}" if w.holds else ""
-            end = "" if deadlock else ": what it matches is refused while that node is drained"
+        elif len(set(w.nodes)) > 1 or not facts.touches_nodes or w.nodes[0] in untouched:
+            continue
+        elif w.blocks_backend and "pods" in w.holds:
+            message = DEADLOCK.format(service=w.service, node=w.nodes[0])
+            yield finding("W004", subject, message, DEADLOCK_REMEDY)
+        else:
             yield finding(
                 "W004",
                 subject,
-                f"fails closed{what}, and its backend {w.service} runs on {w.nodes[0]} alone{end}.",
-                "Run it on two nodes (replicas and anti-affinity), or set failurePolicy: Ignore "
-                "for the upgrade.",
-                warn=not deadlock,
+                f"fails closed, and its backend {w.service} runs only on {w.nodes[0]}. Matching "
+                "requests can fail while that node is drained.",
+                "Run the backend on two nodes to avoid this.",
+                warn=True,
             )
+
+
+def _rejects_upgrade_requests(facts: Facts, w: Webhook) -> bool:
+    """Return whether a webhook without a backend matches requests that this plan depends on.
+
+    Every run writes a Lease. Only a Kubernetes upgrade replaces pods.
+    """
+    needed = w.holds if facts.target.kubernetes else "leases" in w.holds
+    return w.in_use and bool(needed)

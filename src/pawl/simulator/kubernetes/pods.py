@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -37,6 +38,19 @@ class SimNode:
 
 
 @dataclass
+class OperatorBudget:
+    """A PDB over one pod that allows no eviction until the pod's operator opens it.
+
+    `allows` is called for each eviction request. If `denial` is set, a webhook rejects the request
+    with that message before the PDB is checked.
+    """
+
+    name: str
+    allows: Callable[[], bool]
+    denial: str = ""
+
+
+@dataclass
 class SimPod:
     namespace: str
     name: str
@@ -54,6 +68,9 @@ class SimPod:
     tolerant: bool = False
     running: bool = False
     """It runs before it is Ready, or though it never is."""
+    waiting: str = ""
+    """The reason why its container cannot start, such as ImagePullBackOff."""
+    budget: OperatorBudget | None = None
 
 
 @dataclass
@@ -64,7 +81,7 @@ class Deployment:
     `by_hash`: a Service selects by the template hash, so that no pod can be released. `budgets`:
     how many of that kind select its pods. `most`: what its autoscaler goes up to, 0 for none.
     `starts` and `ends`: seconds that a pod of it takes for either. `tolerant`: its pods go to
-    closed nodes too."""
+    closed nodes too. `volume_node`: the node that holds its local volume, if it has one."""
 
     namespace: str
     name: str
@@ -80,6 +97,7 @@ class Deployment:
     starts: float = POD_START
     ends: float = POD_END
     tolerant: bool = False
+    volume_node: str = ""
     revision: int = 0
     lent: dict[str, str] = field(default_factory=dict)
     """What pawl has loosened, and what stood there before."""
@@ -223,7 +241,9 @@ class SimPods:
 
     def _make(self, deployment: Deployment) -> None:
         takes = self.alive if deployment.tolerant else self.open
-        open_nodes = [n for n in self.nodes.values() if takes(n)]
+        open_nodes = [
+            n for n in self.nodes.values() if takes(n) and deployment.volume_node in ("", n.name)
+        ]
         if not open_nodes or self.full:
             return
         load = {n.name: 0 for n in open_nodes}
@@ -268,6 +288,11 @@ class SimPods:
         if self.webhook_denials.get(pod.name, 0) > 0:
             self.webhook_denials[pod.name] -= 1
             return Evicted(ok=False, why="admission webhook said no.")
+        if (budget := pod.budget) is not None and not budget.allows():
+            if budget.denial:
+                return Evicted(ok=False, why=budget.denial)
+            why = f"The disruption budget {budget.name} needs 1 healthy pods and has 1 currently"
+            return Evicted(ok=False, why=why, budget=budget.name)
         d = self._of_pod(pod)
         if d is not None and d.minimum is not None:
             if d.budgets > 1:

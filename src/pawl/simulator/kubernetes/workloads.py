@@ -10,12 +10,16 @@ from pawl.workloads.facts import (
     HOSTNAME,
     Autoscaler,
     Budget,
+    Claim,
     Controller,
     Node,
+    NodeTerm,
     Pod,
+    Requirement,
     Selector,
     Service,
     Shape,
+    Volume,
     Workloads,
 )
 from pawl.workloads.gather import BARE
@@ -24,6 +28,10 @@ from pawl.workloads.owners import HASH
 
 if TYPE_CHECKING:
     from pawl.simulator.world import World
+
+
+def _on_node(name: str) -> NodeTerm:
+    return NodeTerm(expressions=(Requirement(key=HOSTNAME, operator="In", values=(name,)),))
 
 
 def workload_facts(world: World) -> Workloads:
@@ -39,6 +47,7 @@ def workload_facts(world: World) -> Workloads:
             pod_labels={"app": d.name},
             strategy="RollingUpdate" if d.surges else "Recreate",
             max_surge="0" if d.stiff else "",
+            claims=(d.name,) if d.volume_node else (),
             shape=shape,
         )
         for d in pods.deployments
@@ -52,16 +61,20 @@ def workload_facts(world: World) -> Workloads:
         for p in pods.pods.values()
         if not p.owner
     )
-    jobs = {(p.namespace, p.owner) for p in pods.pods.values() if p.owner.startswith("Job/")}
+    standalone = {
+        (p.namespace, p.owner) for p in pods.pods.values() if p.owner.startswith("Job/") or p.budget
+    }
     controllers += tuple(
-        Controller(kind="Job", namespace=namespace, name=owner.partition("/")[2], shape=shape)
-        for namespace, owner in sorted(jobs)
+        Controller(kind=kind, namespace=namespace, name=name, shape=shape)
+        for namespace, owner in sorted(standalone)
+        for kind, name in [owner.split("/")]
     )
+    local = [d for d in pods.deployments if d.volume_node]
     owners = {
         (d.namespace, d.owner): f"{d.namespace}/Deployment/{d.name}" for d in pods.deployments
     } | {
         (namespace, owner): f"{namespace}/{owner}"
-        for namespace, owner in (*jobs, *((d.namespace, d.owner) for d in pods.daemons))
+        for namespace, owner in (*standalone, *((d.namespace, d.owner) for d in pods.daemons))
     }
     found = []
     for p in pods.pods.values():
@@ -79,6 +92,7 @@ def workload_facts(world: World) -> Workloads:
                 shape=shape,
                 ready=p.ready_at <= world.now,
                 terminating=p.ends_at is not None,
+                waiting=p.waiting,
             )
         )
     return Workloads(
@@ -109,6 +123,20 @@ def workload_facts(world: World) -> Workloads:
             for d in pods.deployments
             if d.minimum is not None
             for i in range(d.budgets)
+        )
+        + tuple(
+            Budget(
+                namespace=p.namespace,
+                name=p.budget.name,
+                selector=Selector(labels=(("app", p.owner.partition("/")[2]),)),
+                min_available="1",
+            )
+            for p in pods.pods.values()
+            if p.budget
+        ),
+        claims=tuple(Claim(namespace=d.namespace, name=d.name, volume=d.name) for d in local),
+        volumes=tuple(
+            Volume(name=d.name, local=True, node_terms=(_on_node(d.volume_node),)) for d in local
         ),
         services=tuple(
             Service(

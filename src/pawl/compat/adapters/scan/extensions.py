@@ -120,6 +120,7 @@ async def hooks(client: KubeClient) -> tuple[ScanFact, ...]:
                         configuration=about.name,
                         name=hook.name,
                         rules=hook.rules or (),
+                        fails_closed=hook.failure_policy == "Fail",
                         ca_expires=expires(hook.client_config.ca),
                         owner=owner_of(about.annotations, about.labels),
                     )

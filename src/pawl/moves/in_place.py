@@ -1,0 +1,66 @@
+"""Finds the pods that cannot run on another node while their node is upgraded in place."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from pawl.model.findings import Severity
+from pawl.model.plural import some
+from pawl.moves.find_obstacles import claims_of
+from pawl.moves.leaving import Leaving
+from pawl.moves.methods import Decision
+from pawl.moves.obstacles import Obstacle
+from pawl.workloads.admission import admits
+from pawl.workloads.facts import Controller, Node, Pod
+from pawl.workloads.surroundings import UNMOVED, Surroundings
+
+
+def node_bound_obstacles(
+    leaving: Leaving, decisions: Mapping[str, Decision], around: Surroundings
+) -> Iterator[Obstacle]:
+    """Yield a warning for each workload with Ready pods that can only run on their current node."""
+    for key, pods in leaving.moving.items():
+        controller = leaving.controllers[key]
+        if not pods or decisions[key].method in UNMOVED:
+            continue
+        if controller.pinned:
+            yield Obstacle(
+                code="W104",
+                workload=key,
+                message=f"sets nodeName: {controller.pinned} in its pod template, so its "
+                "replacement pod starts on the cordoned node and the run pauses.",
+                remedy="Use a nodeSelector instead, or scale it to zero for the upgrade.",
+                severity=Severity.WARNING,
+            )
+            continue
+        causes = {
+            p.node: cause
+            for p in pods
+            if p.ready and (cause := _node_binding(controller, p, leaving.facts.nodes, around))
+        }
+        if causes:
+            nodes = sorted(causes)
+            yield Obstacle(
+                code="W121",
+                workload=key,
+                message=f"has a pod on {some(nodes)} that cannot run on any other node because of "
+                f"{causes[nodes[0]]}. The pod is down until its node is upgraded and uncordoned.",
+                remedy="Announce the downtime, or run a replica on another node.",
+                severity=Severity.WARNING,
+                nodes=tuple(nodes),
+            )
+
+
+def _node_binding(
+    controller: Controller, pod: Pod, nodes: Sequence[Node], around: Surroundings
+) -> str | None:
+    """Return the constraint that binds the pod to its node, or None if another node matches."""
+    for claim in claims_of(controller, [pod], around):
+        volume = around.volumes.get(claim.volume)
+        terms = volume.node_terms if volume else ()
+        if terms and not any(t.matches(n) for n in nodes if n.name != pod.node for t in terms):
+            return f"its local volume (claim {claim.name})"
+    restricted = pod.shape.node_selector or pod.shape.node_terms
+    if restricted and all(admits(n, pod.shape, taints=False) for n in nodes if n.name != pod.node):
+        return "its node selector or node affinity"
+    return None

@@ -1,0 +1,32 @@
+"""Predicts the downtime of pods that wait for their node during an in-place upgrade."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from pawl.model.durations import duration
+from pawl.model.findings import Finding
+from pawl.model.plan import Step
+from pawl.moves.forecast import DrainForecast
+
+
+def with_downtime(
+    findings: Iterable[Finding], steps: Sequence[Step], moves: DrainForecast | None
+) -> tuple[Finding, ...]:
+    """Add the predicted downtime to each PAWL-W121 finding.
+
+    The prediction is the duration of the longest step that drains one of the pod's nodes, plus the
+    time that the pod needs to become Ready.
+    """
+
+    def annotate(found: Finding) -> Finding:
+        bound = moves.node_bound.get(found.subject) if moves else None
+        if bound is None or found.code != "PAWL-W121":
+            return found
+        drains = [s.seconds for s in steps if s.action.node in bound.nodes]
+        downtime = duration(max(drains, default=0.0) + bound.restart_seconds)
+        return replace(found, message=f"{found.message} Predicted downtime: {downtime} per drain.")
+
+    return tuple(map(annotate, findings))

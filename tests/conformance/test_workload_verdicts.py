@@ -1,0 +1,239 @@
+"""Verdicts on PDBs, webhooks and broken workloads, from API objects to the findings of a plan."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+from msgspec.structs import replace
+from support_kube import fake_api
+
+from pawl.adapters.kube import KubeClient
+from pawl.adapters.kube.reader import KubeReader
+from pawl.adapters.kube.workloads import ApiWorkloads
+from pawl.compat.knowledge.store import shipped
+from pawl.compat.lint.judge import Judge
+from pawl.compat.scan.collect import Collector
+from pawl.compat.scan.facts import ApiServiceFact, Missed
+from pawl.compat.scan.rules import plan_findings, plan_unread
+from pawl.model.findings import Finding
+from pawl.model.plan import Target
+from pawl.moves.forecast import forecast_drains
+from pawl.moves.planner import plan
+from pawl.moves.scenario import replace_all
+from pawl.rules import checks
+from pawl.rules.plan_evidence import PlanEvidence
+from pawl.workloads.kinds import PATHS
+from support_clusters import cluster, config
+
+pytestmark = pytest.mark.anyio
+NODES = ("worker-1", "worker-2", "worker-3")
+IN_PLACE = Target(kubernetes="1.37.0", only=("nodes",))
+APP = {"app": "a"}
+SLICES = "/apis/discovery.k8s.io/v1/namespaces/ns/endpointslices"
+Object = dict[str, Any]
+
+
+def obj(kind: str, name: str = "a", meta: Object | None = None, **fields: Any) -> Object:
+    return {"kind": kind, "metadata": {"namespace": "ns", "name": name, **(meta or {})}, **fields}
+
+
+def owned_by(kind: str) -> Object:
+    return {"ownerReferences": [{"kind": kind, "name": "a", "controller": True}]}
+
+
+def pods(kind: str, nodes: tuple[str, ...], *, ready: bool = True, **spec: Any) -> list[Object]:
+    status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(ready)}]}
+    meta = {"labels": APP, **owned_by(kind)}
+    return [
+        obj("Pod", f"a-{i}", meta, spec={"nodeName": node, **spec}, status=status)
+        for i, node in enumerate(nodes)
+    ]
+
+
+def stateful_set(
+    nodes: tuple[str, ...], meta: Object | None = None, *, ready: bool = True, **spec: Any
+) -> list[Object]:
+    own = {"replicas": len(nodes), "template": {"metadata": {"labels": APP}, "spec": spec}}
+    status = {"readyReplicas": len(nodes) * ready}
+    return [
+        obj("StatefulSet", meta=meta, spec=own, status=status),
+        *pods("StatefulSet", nodes, ready=ready, **spec),
+    ]
+
+
+def closed_pdb(count: int, meta: Object | None = None) -> Object:
+    counts = dict.fromkeys(("expectedPods", "currentHealthy", "desiredHealthy"), count)
+    spec = {"selector": {"matchLabels": APP}, "maxUnavailable": 0}
+    return obj(
+        "PodDisruptionBudget", meta=meta, spec=spec, status={"observedGeneration": 1, **counts}
+    )
+
+
+def webhook(rule: Object | None = None, **fields: Any) -> list[Object]:
+    rules = [{"apiGroups": [""], "operations": ["CREATE"], "resources": ["pods"], **(rule or {})}]
+    service = {"service": {"namespace": "ns", "name": "a"}}
+    hook = {"name": "hook", "clientConfig": service, "rules": rules, **fields}
+    return [
+        obj("Service", spec={"selector": APP}),
+        obj("MutatingWebhookConfiguration", webhooks=[hook]),
+    ]
+
+
+class Verdicts(NamedTuple):
+    """The findings of a plan, of a scan (which has no drain forecast), and of `pawl workloads`."""
+
+    plan: list[Finding]
+    scan: list[Finding]
+    preview_blockers: list[str]
+
+
+async def verdicts(
+    directory: Path,
+    objects: list[Object],
+    target: Target = IN_PLACE,
+    evidence: PlanEvidence | None = None,
+) -> Verdicts:
+    listed: dict[str, list[Object]] = defaultdict(list)
+    for item in objects:
+        listed[item["kind"]].append(item)
+    listed["Namespace"] = [{"metadata": {"name": "ns", "labels": {"team": "mesh"}}}]
+    listed["Node"] = [
+        {
+            "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
+            "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "110"}},
+        }
+        for name in NODES
+    ]
+    ready = [p for p in listed["Pod"] if p["status"]["conditions"][0]["status"] == "True"]
+    endpoints = [{"nodeName": p["spec"]["nodeName"]} for p in ready]
+    routes: dict[str, Any] = {path: (200, {"items": listed[kind]}) for kind, path in PATHS.items()}
+    routes[SLICES] = 200, {"items": [{"endpoints": endpoints}]}
+    routes["/api/v1/namespaces/ns/services/a"] = 200, {"spec": {"selector": APP}}
+    async with fake_api(directory, routes) as (_, kubeconfig):
+        client = KubeClient(kubeconfig, "", 30.0)
+        read, workloads = await KubeReader(client).read(()), await ApiWorkloads(client).read()
+        await client.aclose()
+    assert workloads.complete, workloads.unread
+    state = replace(
+        cluster(workers=3, kubernetes="1.37.0", kubelet="1.36.0"),
+        budgets=read.budgets,
+        webhooks=read.webhooks,
+        workloads=read.workloads,
+    )
+    moves = forecast_drains(workloads, state, target, patience=900.0)
+    planned, scanned = (
+        checks.run(checks.Facts(state, target, config(state), evidence=evidence, moves=forecast))
+        for forecast in (moves, None)
+    )
+    return Verdicts(
+        [f for f in planned if f.code[5] in "WS"],
+        [f for f in scanned if f.code[5] in "WS"],
+        [o.code for o in plan(workloads, replace_all(workloads)).blockers],
+    )
+
+
+def severities(findings: list[Finding], code: str) -> list[str]:
+    return [f.severity.value for f in findings if f.code == code]
+
+
+EVICTION_WEBHOOK = webhook({"resources": ["pods/eviction"]}, failurePolicy="Ignore")
+
+
+@pytest.mark.parametrize(
+    ("objects", "expected"),
+    [
+        ([*pods("InstanceManager", NODES[:1]), closed_pdb(1)], "warning"),
+        ([*pods("Machine", NODES[:1]), closed_pdb(1, owned_by("Machine"))], "warning"),
+        ([*pods("PodSet", NODES), closed_pdb(3, owned_by("Kafka")), *EVICTION_WEBHOOK], "warning"),
+        ([*stateful_set(NODES, owned_by("Kafka")), closed_pdb(3)], "warning"),
+        ([*stateful_set(NODES), closed_pdb(3, owned_by("Kafka"))], "warning"),
+        ([*stateful_set(NODES), closed_pdb(3)], "blocker"),
+        ([*stateful_set(NODES), closed_pdb(3, owned_by("StatefulSet"))], "blocker"),
+        ([*stateful_set(NODES), closed_pdb(3), *EVICTION_WEBHOOK], "blocker"),
+    ],
+)
+async def test_closed_pdb_blocks_unless_an_operator_manages_it(
+    tmp_path: Path, objects: list[Object], expected: str
+) -> None:
+    found = await verdicts(tmp_path, objects)
+    assert severities(found.plan, "PAWL-W001") == [expected]
+    assert severities(found.scan, "PAWL-W001") == [expected]
+    assert ("W101" in found.preview_blockers) is (expected == "blocker")
+
+
+@pytest.mark.parametrize(
+    ("nodes", "hook", "expected"),
+    [
+        (NODES[:1], webhook(), ["blocker"]),
+        (NODES[:1] * 2, webhook(), ["blocker"]),
+        (NODES[:1], webhook(objectSelector={"matchLabels": APP}), ["blocker"]),
+        (NODES[:1], webhook(namespaceSelector={"matchLabels": {"team": "mesh"}}), ["blocker"]),
+        (NODES[:1], webhook(objectSelector={"matchLabels": {"inject": "true"}}), ["warning"]),
+        (NODES[:1], webhook(namespaceSelector={"matchLabels": {"team": "shop"}}), ["warning"]),
+        (NODES[:1], webhook({"operations": ["UPDATE"]}), ["warning"]),
+        (NODES[:1], webhook({"resources": ["pods/eviction"]}), ["warning"]),
+        (NODES[:1], webhook({"resources": ["*"], "scope": "Cluster"}), ["warning"]),
+        (NODES[:1], webhook(matchConditions=[{"name": "c", "expression": "false"}]), ["warning"]),
+        (NODES[:1], webhook(failurePolicy="Ignore"), []),
+        (NODES[:2], webhook(), []),
+    ],
+)
+async def test_webhook_blocks_only_if_it_matches_its_own_backend(
+    tmp_path: Path, nodes: tuple[str, ...], hook: list[Object], expected: list[str]
+) -> None:
+    found = await verdicts(tmp_path, [*stateful_set(nodes), *hook])
+    assert severities(found.plan, "PAWL-W004") == expected
+    assert ("W109" in found.preview_blockers) is (expected == ["blocker"])
+
+
+@pytest.mark.parametrize(("labels", "expected"), [(APP, "blocker"), ({"app": "gone"}, "warning")])
+async def test_webhook_without_backend_blocks_only_if_it_matches_existing_pods(
+    tmp_path: Path, labels: dict[str, str], expected: str
+) -> None:
+    hook = webhook(objectSelector={"matchLabels": labels})
+    found = await verdicts(tmp_path, [*stateful_set(NODES[:1], ready=False), *hook])
+    assert [(f.code, f.severity) for f in found.plan] == [("PAWL-W004", expected)]
+
+
+async def test_unavailable_metrics_server_is_one_warning(tmp_path: Path) -> None:
+    collector = Collector(Judge(shipped(), "1.37"), now=0.0)
+    collector.add(
+        [
+            Missed(where="live/metrics.k8s.io/v1beta1", why="its backend is unavailable"),
+            ApiServiceFact(name="v1beta1.metrics.k8s.io", service="ns/a", available=False),
+        ]
+    )
+    report = collector.report()
+    evidence = PlanEvidence(scan=plan_findings(report.findings), scan_unread=plan_unread(report))
+    objects = [*stateful_set(NODES[:1], ready=False), obj("Service", spec={"selector": APP})]
+    found = await verdicts(tmp_path, objects, evidence=evidence)
+    assert [(f.code, f.severity) for f in found.plan] == [("PAWL-S013", "warning")]
+
+
+async def test_local_volume_is_downtime_in_place_and_data_loss_on_replacement(
+    tmp_path: Path,
+) -> None:
+    on_node = {"key": "kubernetes.io/hostname", "operator": "In", "values": ["worker-1"]}
+    affinity = {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}}
+    volumes = [
+        {"name": "data", "persistentVolumeClaim": {"claimName": "a"}},
+        {"name": "logs", "hostPath": {"path": "/var/log"}},
+    ]
+    objects = [
+        *stateful_set(NODES[:1], volumes=volumes),
+        obj("PersistentVolumeClaim", spec={"volumeName": "a"}),
+        obj("PersistentVolume", spec={"hostPath": {"path": "/db"}, "nodeAffinity": affinity}),
+    ]
+    in_place = await verdicts(tmp_path, objects)
+    assert [(f.code, f.severity) for f in in_place.plan] == [("PAWL-W121", "warning")]
+    replaced = await verdicts(tmp_path, objects, replace(IN_PLACE, node_strategy="replace"))
+    assert "blocker" in severities(replaced.plan, "PAWL-W106")
+
+
+async def test_large_empty_dir_needs_consent_in_place(tmp_path: Path) -> None:
+    volumes = [{"name": "scratch", "emptyDir": {"sizeLimit": "50Gi"}}]
+    found = await verdicts(tmp_path, stateful_set(NODES, volumes=volumes))
+    assert severities(found.plan, "PAWL-W106") == ["blocker"]
