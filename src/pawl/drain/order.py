@@ -28,7 +28,7 @@ from pawl.workloads.surroundings import Method
 LAST = 1 << 30
 """The tier of pods that the facts did not show."""
 LAST_READY = 1 << 30
-"""A Ready count that stands for all desired pods of a workload."""
+"""A Ready count that means all desired pods of a workload."""
 
 
 class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):

@@ -144,10 +144,10 @@ def _remedy(r: Reach) -> str:
     match r.cause:
         case "no scale" | "no controller":
             return "Set minAvailable to an integer below the number of pods, or delete the PDB."
-        case "says nothing":
-            return "Set maxUnavailable: 1, or delete the PDB."
-        case _:
+        case _ if r.counts_pods:
             return "Set maxUnavailable: 1, run more replicas than the PDB requires, or delete it."
+        case _:
+            return "Set maxUnavailable: 1, or delete the PDB."
 
 
 def of_two_budgets(
