@@ -634,5 +634,6 @@ def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
     add_on = AddOn(workload="kube-system/Deployment/coredns")
     state = replace(cluster(), workloads=(coredns,), add_ons=(add_on,))
     assert found("", state, GOAL)["PAWL-W003"] is B
+    assert found("", edits.node(state, "worker-1", ready=False), GOAL)["PAWL-W003"] is W
     state = replace(state, add_ons=(replace(add_on, kept_by_others=True),))
     assert found("", state, GOAL)["PAWL-W003"] is W

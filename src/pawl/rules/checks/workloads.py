@@ -164,6 +164,8 @@ def workloads(facts: Facts) -> Iterator[Finding]:
             return True
         return key in moves.down and key not in moves.node_bound  # PAWL-W121 reports the latter
 
+    # A node that is not Ready explains missing add-on pods, and PAWL-N001 reports it.
+    nodes_ready = all(n.ready for n in facts.state.nodes)
     draining = any(interrupted.node(n) or marks.closed(n) for n in facts.state.nodes)
     for w in facts.state.workloads:
         key, subject = f"{w.namespace}/{w.kind}/{w.name}", f"{w.kind} {w.namespace}/{w.name}"
@@ -172,7 +174,7 @@ def workloads(facts: Facts) -> Iterator[Finding]:
             if draining:
                 remedy = "Wait until the drain that pawl started has finished."
                 yield finding("W003", subject, message, remedy, warn=True)
-            elif _kubeadm_upgrades(facts, key):
+            elif nodes_ready and _kubeadm_upgrades(facts, key):
                 message += " The plan upgrades this add-on, and its rollout could not complete."
                 yield finding("W003", subject, message, "Fix its pods before the upgrade.")
             elif not _reported_elsewhere(facts, key):
