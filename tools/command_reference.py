@@ -22,6 +22,7 @@ INTRO = """\
 Every command has `--help` with examples; this page is made from the same text. Commands about a
 cluster take `--config FILE` (`-c`), else `$PAWL_CONFIG`, else `./pawl.yaml`. With `-o json` or
 `-o yaml` standard output is for programs, and what is told beside it goes to standard error.
+Every command accepts `-v` and `-vv` for [verbose output](troubleshooting.md#verbose-output).
 
 ## Exit codes
 
@@ -76,6 +77,7 @@ PAGES = {
     "serve": "serve.md",
     "report": "report.md",
     "watch-upgrade": "report.md#the-upgrade-of-another-tool",
+    "support-bundle": "troubleshooting.md#support-bundle",
     "verify": "verify.md",
     "gitops": "gitops.md",
     "probe": "report.md#the-prober",

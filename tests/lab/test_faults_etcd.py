@@ -182,7 +182,7 @@ def test_the_new_binary_goes_back_to_the_old_one_when_it(
     assert f"etcd {release} on {host} did not become healthy: " in why
     assert re.search(sentence.format(host=host), why), why
     assert f"etcd {versions[host]} runs there again, healthy, on the same data" in why
-    assert f"Look at `journalctl -u etcd.service` on {host}" in why
+    assert f"`journalctl -u etcd.service` on {host}" in why
     assert cluster.etcd_versions() == versions
     assert {h: cluster.since(h, "etcd") for h in others} == before
     assert cluster.ssh(host, "readlink /opt/pawl/etcd/current") == versions[host]

@@ -16,6 +16,7 @@ from cyclopts import App, MissingArgumentError
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
 from pawl.cli.commands.completion import scripts
+from pawl.cli.main import split_verbosity
 from pawl.measure.catalog import CATALOG
 from pawl.model.settings.config import Config
 
@@ -174,7 +175,7 @@ def test_enough_commands_are_shown() -> None:
 @pytest.mark.parametrize("line", SHOWN)
 def test_what_is_shown_is_understood(line: str) -> None:
     """An option that a page names and no command has is found by a reader at the worst moment."""
-    app.parse_args(SHOWN[line], exit_on_error=False, print_error=False)
+    app.parse_args(split_verbosity(SHOWN[line])[0], exit_on_error=False, print_error=False)
 
 
 def test_what_a_sentence_mentions_is_understood() -> None:

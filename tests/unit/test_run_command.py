@@ -6,6 +6,7 @@ import io
 import json
 import os
 import signal
+import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -44,6 +45,7 @@ from pawl.model.events import (
     RunStarted,
     StepDone,
     StepStarted,
+    Waiting,
 )
 from pawl.model.plan import Exit, Plan, Step, Target, encode
 from pawl.model.settings.probes import ProbesConfig
@@ -574,3 +576,21 @@ def test_a_run_at_work_is_told_from_one_whose_process_has_died(desk: Desk, busy:
     assert at_work(cluster).startswith("pawl is at work here (between two steps)")  # type: ignore[arg-type]
     desk.had("run-1", "waiting")
     assert at_work(cluster) == "", "it stops nothing until its next window"  # type: ignore[arg-type]
+
+
+def test_runs_shows_the_current_wait(desk: Desk, busy: FileLock) -> None:
+    busy.note(LockNote(holder=holder(), run="run-1"))
+    desk.journal.append(StepStarted(at=1e9, run="run-1", step="node/a", attempt=1))
+    desk.journal.append(Waiting(at=1e9, run="run-1", step="node/a", why="a is not Ready."))
+    assert "running: node/a: a is not Ready (" in desk.pawl("runs")[1]
+
+
+def test_support_bundle_is_written_when_the_cluster_is_down(desk: Desk) -> None:
+    desk.had("run-1", "failed")
+    archive = desk.at / "bundle.tar.gz"
+    code, _, err = desk.pawl("support-bundle", "--out", str(archive))
+    assert (code, "warning: not collected: " in err) == (0, True)
+    assert archive.stat().st_mode & 0o777 == 0o600
+    with tarfile.open(archive) as tar:
+        names = {Path(name).name for name in tar.getnames()}
+    assert names >= {"config.json", "plan.json", "events.jsonl", "report.md", "errors.txt"}

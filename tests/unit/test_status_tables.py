@@ -10,6 +10,7 @@ from rich.console import Group
 from pawl.app.output.plain_console import PlainConsole
 from pawl.cli import status_tables
 from pawl.model.facts.cluster import (
+    AddOn,
     BalancerMember,
     Certificate,
     ClusterState,
@@ -85,3 +86,15 @@ def test_tables_say_whether_they_are_complete() -> None:
     assert "3.5.33" in shown
     apart = (Node(name="win-1", apart="Windows"),)
     assert "win-1" in text(msgspec.structs.replace(GOOD, left_alone=apart))
+
+
+def test_status_shows_the_version_of_the_kube_proxy_daemon_set() -> None:
+    images = (("kube-proxy", "registry.k8s.io/kube-proxy:v1.35.7"),)
+    add_on = AddOn(workload="kube-system/DaemonSet/kube-proxy", images=images)
+    nodes = (Node(name="linux"), Node(name="windows", apart="Windows"))
+    state = msgspec.structs.replace(GOOD, nodes=nodes, add_ons=(add_on,))
+    console = PlainConsole(file=(out := io.StringIO()), width=200)
+    console.print(Group(*status_tables.render(state, LimitConfig(), 0.0)))
+    assert [line.split()[0] for line in out.getvalue().splitlines() if "1.35.7" in line] == [
+        "linux"
+    ]

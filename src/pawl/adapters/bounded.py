@@ -10,6 +10,7 @@ from typing import Any
 import anyio
 import httpx2
 
+from pawl.adapters.call_log import CHANGE, POLL, READ, logged
 from pawl.model.errors import Unreachable
 
 MOST = 512 << 20
@@ -22,6 +23,15 @@ of 1 Mbit/s, since several lists are read at once."""
 BEFORE = 60.0
 """Seconds for what comes before a request is sent and has deadlines of its own: a credential
 plugin (30 s), a port forwarded by SSH, the connection."""
+READ_ONLY_POSTS = (
+    "/v3/kv/range",
+    "/v3/cluster/member/list",
+    "/v3/maintenance/status",
+    "/v3/maintenance/alarm",
+    "/api/v1/query",
+    "/api/v1/query_range",
+)
+"""Endpoints of etcd and Prometheus that pawl polls with POST requests."""
 
 
 async def whole(
@@ -51,12 +61,23 @@ async def begin(
     """Send a request and yield its answer with the body unread. Raises ReadTimeout unless all
     headers have come after `before` and `seconds`: the client's own timeout is for each piece."""
     async with AsyncExitStack() as stack:
-        try:
-            with anyio.fail_after(before + seconds):
-                response = await stack.enter_async_context(client.stream(method, url, **asked))
-        except TimeoutError as error:
-            raise httpx2.ReadTimeout("") from error
+        with logged("http", f"{method} {url}", _log_level(method, url)) as call:
+            try:
+                with anyio.fail_after(before + seconds):
+                    response = await stack.enter_async_context(client.stream(method, url, **asked))
+            except TimeoutError as error:
+                raise httpx2.ReadTimeout("") from error
+            call.result = f"HTTP {response.status_code}"
+            if response.is_error:
+                call.level = max(call.level, READ)
         yield response
+
+
+def _log_level(method: str, url: str) -> int:
+    """Return the log level of a request. A run renews its Lease every few seconds."""
+    if method == "GET" or url.endswith(READ_ONLY_POSTS):
+        return POLL
+    return READ if method == "PUT" and "/leases/" in url else CHANGE
 
 
 async def paced(response: httpx2.Response, seconds: float) -> AsyncIterator[bytes]:

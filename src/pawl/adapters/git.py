@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
+from pawl.adapters.call_log import run_logged
 from pawl.model.errors import PASSWORD, PawlError, Refused, Unreachable
 from pawl.ports.repository import Commit
 
@@ -116,7 +117,7 @@ class Git:
         self, *words: str, given: str = "", env: Mapping[str, str] | None = None
     ) -> subprocess.CompletedProcess[bytes]:
         try:
-            return subprocess.run(
+            return run_logged(
                 ["git", "-C", str(self._at), *words],
                 env={**os.environ, **_ALWAYS, **(env or {})},
                 input=given.encode(),

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
+from pathlib import Path
 from typing import Protocol
 
 from pawl.compat.app.plan_evidence import Looked
@@ -34,6 +35,10 @@ class Cluster(Looked, Protocol):
 
         Raises ConfigError, and keeps those from before, while a file has a mistake.
         """
+        ...
+
+    def debug_log(self, run: str) -> AbstractContextManager[Path | None]:
+        """Write the run's debug log during the block. Yields its path, or None if simulated."""
         ...
 
     def gathering(self) -> AbstractContextManager[None]:

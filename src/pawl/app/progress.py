@@ -47,5 +47,8 @@ class Progress(Narrator):
     def says(self, line: str) -> None:
         """Take a sentence about something beside the run, such as its prober."""
 
+    def heartbeat(self, now: float, activity: str) -> None:
+        """Receive the current activity and its duration, every few seconds. `now` is Unix time."""
+
 
 SILENT = Progress()

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import msgspec
 
 from pawl.app import own_plans
 from pawl.app.cluster import Cluster
 from pawl.app.drive import Orders, drive, measured, no_orders
+from pawl.app.monitoring import monitored
 from pawl.app.orders import approve
 from pawl.app.progress import SILENT, Progress, Result
 from pawl.app.selection import latest, new_run
@@ -74,10 +77,11 @@ async def go_back(
     approve(cluster, back, by=by)
     new = f"{new_run(back, cluster.clock.now())}-back"
 
-    async def go() -> Result:
-        return await drive(cluster, back, new, progress=progress, orders=orders)
+    async def execute(progress: Progress) -> Result:
+        go = partial(drive, cluster, back, new, progress=progress, orders=orders)
+        return await measured(cluster, back, new, progress, go, probe=probe)
 
-    return await measured(cluster, back, new, progress, go, probe=probe)
+    return await monitored(cluster, new, progress, execute)
 
 
 async def after_gates(

@@ -11,6 +11,7 @@ from pawl.app import orders as given
 from pawl.app.cluster import Cluster
 from pawl.app.drive import Orders, drive, measured, no_orders, stop_prober
 from pawl.app.fleet.launch import driven
+from pawl.app.monitoring import monitored, with_heartbeat
 from pawl.app.progress import SILENT, Progress, Result
 from pawl.app.report import keep_against
 from pawl.app.rollback import after_gates
@@ -90,7 +91,7 @@ async def _run(
 
     What an earlier process has left half done is finished first, whatever the windows say."""
 
-    async def go() -> Result:
+    async def go(progress: Progress) -> Result:
         checked = not plan.goes_back
         result = await drive(
             cluster, plan, run, progress=progress, orders=orders, wait=wait, checked=checked,
@@ -98,8 +99,15 @@ async def _run(
         )  # fmt: skip
         return await after_gates(cluster, result, progress=progress, orders=orders)
 
+    async def execute(progress: Progress) -> Result:
+        works = partial(measured, cluster, plan, run, progress, partial(go, progress), probe=probe)
+        drives = partial(beside, partial(_follow_schedule, cluster, progress), works)
+        # If another runner began the run and died, watching its Lease early speeds up the takeover.
+        return await (beside(cluster.lease.watch, drives) if view.run else drives())
+
     of_this_cluster(plan, cluster.config.cluster)
-    if why := await _unapproved(cluster, plan, run, progress, wait=wait):
+    approval = partial(_unapproved, cluster, plan, run, wait=wait)
+    if why := await with_heartbeat(cluster, progress, "waiting for plan approval", approval):
         return Result(
             run=run, ended=RunEnded(at=cluster.clock.now(), run=run, outcome="paused", why=why)
         )
@@ -115,10 +123,7 @@ async def _run(
         if view.run:
             _tell_that_it_waits(cluster, view, ended, wait=wait)
         return Result(run=run, ended=ended, until=held.until)
-    works = partial(measured, cluster, plan, run, progress, go, probe=probe)
-    drives = partial(beside, partial(_follow_schedule, cluster, progress), works)
-    # Perhaps another machine has begun it, and is gone: the sooner its Lease is seen, the better.
-    result = await (beside(cluster.lease.watch, drives) if view.run else drives())
+    result = await monitored(cluster, run, progress, execute)
     if result.ended and cluster.config.store:
         await keep_against(cluster, run)
     if result.ended is not None and result.ended.outcome == WAITING:
@@ -216,7 +221,11 @@ async def abort(
     of_this_cluster(plan, cluster.config.cluster)
     given.abort(cluster, run, why=why, by=by)
     check_free(cluster.lock)  # else that pawl ends the run, and its prober
-    try:
-        return await drive(cluster, plan, run, progress=progress, orders=orders, wait=False)
-    finally:
-        await stop_prober(cluster)
+
+    async def execute(progress: Progress) -> Result:
+        try:
+            return await drive(cluster, plan, run, progress=progress, orders=orders, wait=False)
+        finally:
+            await stop_prober(cluster)
+
+    return await monitored(cluster, run, progress, execute)

@@ -92,6 +92,12 @@ class Session:
         if self._files is not None:
             self.config = self._files.anew(self.config)
 
+    def debug_log(self, run: str) -> AbstractContextManager[Path]:
+        """Write the run's debug log during the block, and yield its path."""
+        from pawl.app.output.logs import log_to_file
+
+        return log_to_file(self.state_dir, run)
+
     @cached_property
     def clock(self) -> Clock:
         from pawl.adapters.clock import SystemClock

@@ -21,6 +21,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Upgrade", "serve", "serve:serve", "Serve a web page: live state, plans to approve."),
     ("Upgrade", "report", "report:report", "Prove what a run did: Markdown, JSON, a page."),
     ("Upgrade", "watch-upgrade", "watch_upgrade:watch_upgrade", "Measure another tool's upgrade."),
+    ("Upgrade", "support-bundle", "support_bundle:support_bundle", "Archive logs for debugging."),
     ("Upgrade", "verify", "verify:app", "Judge new nodes by measurements, now or over the past."),
     ("Upgrade", "gitops", "gitops:app", "Upgrade by pull request: plan, apply, promote, revert."),
     ("Upgrade", "probe", "probe:app", "Measure what users notice, by own requests."),
@@ -56,6 +57,8 @@ INTRO = (
     "something could not be read, 4 an error, 75 another pawl is at work, 130 stopped safely by a "
     "signal. "
     "`pawl COMMAND --help` has examples.",
+    "Every command accepts -v, which logs changes to standard error, and -vv, which also logs "
+    "reads.",
 )
 
 

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Protocol, TextIO
 
@@ -45,9 +47,14 @@ from pawl.model.events import (
 )
 from pawl.model.plan import Plan
 from pawl.rules.remaining import Remaining
+from pawl.rules.run_view import MOVES
 
 AROUND = 4
 """Steps shown before and after the running ones."""
+QUIET_SECONDS = 10.0
+"""Silence after which a heartbeat is printed, and the least time between two similar waits."""
+_DETAILS = re.compile(r"\d+|(?s:[;(].*)")
+"""The parts of a wait's reason that change while the same wait continues."""
 
 
 class Screen(Protocol):
@@ -57,6 +64,24 @@ class Screen(Protocol):
     def close(self) -> None: ...
     def event(self, event: AnyEvent) -> None: ...
     def passing(self, step: str, why: str) -> None: ...
+    def heartbeat(self, now: float, activity: str) -> None: ...
+
+
+class Interval:
+    """Tracks whether `QUIET_SECONDS` have passed since the last line of output."""
+
+    def __init__(self) -> None:
+        self._last: float | None = None
+
+    def reset(self, now: float) -> None:
+        self._last = now
+
+    def is_due(self, now: float) -> bool:
+        """Return whether a line is due, which it also is at first and after a clock change."""
+        if self._last is not None and 0 <= now - self._last < QUIET_SECONDS:
+            return False
+        self._last = now
+        return True
 
 
 class Voice:
@@ -88,10 +113,11 @@ def silence(out: TextIO) -> None:
 
 
 class JsonLines(Narrator):
-    """Each event as one line of JSON."""
+    """Each event as one line of JSON. Heartbeats are not events and go to standard error."""
 
     def __init__(self, out: TextIO) -> None:
         self._voice = Voice(out)
+        self._silence = Interval()
 
     def open(self) -> None:
         return
@@ -100,7 +126,12 @@ class JsonLines(Narrator):
         return
 
     def event(self, event: AnyEvent) -> None:
+        self._silence.reset(event.at)
         self._voice.say(msgspec.json.encode(event).decode())
+
+    def heartbeat(self, now: float, activity: str) -> None:
+        if self._silence.is_due(now):
+            Voice(sys.stderr).say(f"still running: {activity}")
 
 
 class PlainLines(Narrator):
@@ -112,6 +143,8 @@ class PlainLines(Narrator):
         self._total = len(plan.steps)
         self._remaining = Remaining(plan, done)
         self._started: dict[str, float] = {}
+        self._silence = Interval()
+        self._waits: defaultdict[tuple[str, str], Interval] = defaultdict(Interval)
         self._gates = ""
 
     def open(self) -> None:
@@ -124,9 +157,17 @@ class PlainLines(Narrator):
         if self._began is None:
             self._began = event.at
         if text := self.line(event):
-            elapsed = duration(event.at - self._began)
-            # A line of what somebody said never begins like one of pawl's own.
-            self._voice.say(f"{elapsed:>10}  {text}".replace("\n", f"\n{'':>9}"))
+            self._print(event.at, text)
+
+    def heartbeat(self, now: float, activity: str) -> None:
+        if self._silence.is_due(now):
+            self._print(now, f"  still running: {activity}")
+
+    def _print(self, now: float, text: str) -> None:
+        self._silence.reset(now)
+        elapsed = duration(0.0 if self._began is None else max(0.0, now - self._began))
+        # Continuation lines are indented differently, so external text cannot imitate pawl's lines.
+        self._voice.say(f"{elapsed:>10}  {text}".replace("\n", f"\n{'':>9}"))
 
     def line(self, event: AnyEvent) -> str:
         """Return what the next event is told as, "" for one that is not."""
@@ -147,9 +188,11 @@ class PlainLines(Narrator):
                 note = f": {event.note}" if event.note else ""
                 return f"  done in {took} [{count}, about {left} left] {event.step}{note}"
             case StepFailed():
-                return f"! {event.step} failed: {event.why}"
+                summary = event.why.partition("\n")[0]  # the run's last message has the rest
+                return f"! {event.step} failed: {summary}"
             case Waiting():
-                return f"  waiting: {event.why}"
+                similar = self._waits[event.step, _DETAILS.sub("", event.why)]
+                return f"  waiting: {event.why}" if similar.is_due(event.at) else ""
             case Paused():
                 return f"  paused by {event.by}: {event.why}"
             case Resumed():
@@ -183,6 +226,7 @@ class LiveView(Narrator):
         self._took: dict[str, float] = {}
         self._effect: dict[str, str] = {}
         self._last = ""
+        self._activity = ""
         self._gates = ""
         self._spinner = Spinner("dots")
         self._live = Live(console=console, get_renderable=self._render, refresh_per_second=5)
@@ -199,8 +243,13 @@ class LiveView(Narrator):
     def passing(self, step: str, why: str) -> None:
         self._why[step] = why
 
+    def heartbeat(self, now: float, activity: str) -> None:
+        """Show the activity below the steps when none is running. A running step has a timer."""
+        self._activity = "" if "running" in self._status.values() else activity
+
     def event(self, event: AnyEvent) -> None:
         self._remaining.event(event)
+        self._activity = ""
         match event:
             case StepStarted():
                 self._status[event.step] = "running"
@@ -213,9 +262,11 @@ class LiveView(Narrator):
                 self._why.pop(event.step, None)
             case StepFailed():
                 self._status[event.step] = "failed"
-                self._why[event.step] = event.why
+                self._why[event.step] = event.why.partition("\n")[0]
             case EffectIntended():
                 self._effect[event.step] = f"{event.effect} {event.target}"
+                if event.effect not in MOVES:
+                    self._why.pop(event.step, None)
             case Waiting():  # a command on a line of its own can be copied
                 self._last = completed(event.why).replace(": pawl ", ":\npawl ")
             case GatesJudged():
@@ -247,7 +298,8 @@ class LiveView(Narrator):
             f"{done}/{len(steps)} steps, about {duration(self._remaining.seconds(now))} left",
         )
         gates = [Text(self._gates, style="dim")] if self._gates else []
-        return Group(table, foot, *gates, Text(self._last, style="dim"))
+        activity = [Text(self._activity, style="dim")] if self._activity and not self._last else []
+        return Group(table, foot, *gates, *activity, Text(self._last, style="dim"))
 
     def _row(self, step: str, predicted: float, now: float) -> tuple[RenderableType, str, str, str]:
         """Return a step's mark, the style of its name, its time, and why it waits or has failed."""

@@ -13,7 +13,7 @@ import re
 import signal
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from pawl import __version__
@@ -38,6 +38,7 @@ DEEPEST = 11_000
 """Objects of the Kubernetes API may be nested 10,000 levels deep (`maxNestingDepth` in Go's
 encoding/json). With Python's own limit of 1,000, any tenant's object could end a command."""
 
+_VERBOSE = re.compile("-v+")
 _HANGING = re.compile(r"\n(?! )")
 """A line of what somebody else said, within an error: it never begins like one of pawl's own."""
 
@@ -91,9 +92,32 @@ def _as_ctrl_c(*_: object) -> None:
     signal.raise_signal(signal.SIGINT)
 
 
+def split_verbosity(words: list[str]) -> tuple[list[str], int]:
+    """Return the arguments without `-v`, `-vv` and `--verbose`, and the verbosity they select.
+
+    Arguments that are passed to another program are left unchanged.
+    """
+    boundaries = ("--",) if "--" in words else ("watch-upgrade", "ssh")
+    end = next((i for i, word in enumerate(words) if word in boundaries), len(words))
+    counts = [1 if w == "--verbose" else len(w) - 1 if _VERBOSE.fullmatch(w) else 0 for w in words]
+    remaining = [word for i, word in enumerate(words) if i >= end or not counts[i]]
+    return remaining, sum(counts[:end])
+
+
+def _logging(verbosity: int) -> AbstractContextManager[None]:
+    """Log to standard error if requested. Otherwise `logging` is not even imported."""
+    if not verbosity:
+        return nullcontext()
+    from pawl.app.output.logs import log_to_stderr
+
+    return log_to_stderr(verbosity)
+
+
 def _run(words: list[str], answer: Callable[[list[str]], object]) -> None:
     try:
-        result = answer(words)
+        words, verbosity = split_verbosity(words)
+        with _logging(verbosity):
+            result = answer(words)
         sys.stdout.flush()  # here, where a full disk can still be told
     except PawlError as error:
         if str(error):

@@ -9,7 +9,7 @@ import anyio
 
 from pawl.app.progress import Progress, Result
 from pawl.cli import exit_codes
-from pawl.cli.live import LiveView, Screen, Voice, screen_for
+from pawl.cli.live import Interval, LiveView, Screen, Voice, screen_for
 from pawl.engine.runner import Stop
 from pawl.measure.pack import worst
 from pawl.model.events import AnyEvent
@@ -53,10 +53,13 @@ class RunScreen(Progress):
         self._output = output
         self._view: Screen | None = None
         self._said = ""
+        self._running = False
+        self._silence = Interval()
 
     def begins(self, plan: Plan, done: frozenset[str]) -> None:
         self._view = screen_for(self._output, plan, set(done))
         self._view.open()
+        self._running = True
 
     def event(self, event: AnyEvent) -> None:
         if self._view is not None:
@@ -66,10 +69,17 @@ class RunScreen(Progress):
         if self._view is not None:
             self._view.passing(step, why)
 
+    def heartbeat(self, now: float, activity: str) -> None:
+        if self._view is not None and self._running:
+            self._view.heartbeat(now, activity)
+        elif self._silence.is_due(now):
+            Voice(sys.stderr).say(activity)
+
     def ends(self, result: Result | None) -> None:
         """Clear the live view, and say how the run ended and which command goes on with it."""
         if self._view is not None:
             self._view.close()
+        self._running = False
         if result is None:
             return
         if result.ended is None:

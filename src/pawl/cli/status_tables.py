@@ -9,6 +9,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from pawl.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.model.facts.cluster import ClusterState, Host
 from pawl.model.plural import counted
 from pawl.model.settings.policy import LimitConfig
@@ -147,7 +148,7 @@ def _layers(state: ClusterState) -> Iterator[Table]:
         nodes.add_row(
             n.name,
             n.kubelet or "?",
-            n.kube_proxy or "-",
+            n.kube_proxy or (not n.apart and _daemon_set_proxy(state)) or "-",
             n.runtime,
             n.kernel,
             f"{'yes' if n.ready else 'NO'}{closed}",
@@ -169,6 +170,13 @@ def _layers(state: ClusterState) -> Iterator[Table]:
             "-" if expiry is None else f"{(expiry - state.taken_at) / DAY:.0f} d",
         )
     yield hosts
+
+
+def _daemon_set_proxy(state: ClusterState) -> str:
+    """Return the version of the kube-proxy DaemonSet, or "" if the cluster has none."""
+    add_on = state.add_on(KUBE_PROXY)
+    version = release_of(add_on)
+    return f"{version} (rolling out)" if version and add_on and add_on.rolling else version
 
 
 def _components(host: Host) -> str:

@@ -17,6 +17,7 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.planning.ways_back import ways
 from pawl.rules import dead_workers, run_view
 from pawl.rules.run_view import RunView
+from pawl.steps.startup_failure import with_notes
 
 
 class Ending:
@@ -32,13 +33,13 @@ class Ending:
         """Put back what was left out of service (`Leftovers`), and journal the end."""
         if outcome != "done":
             ctx = self._steps.context(self._steps.aside(LEFT), self._cluster.state)
-            why = " ".join([why, *await self._leftovers.leave_none(ctx)])
+            why = with_notes(why, *await self._leftovers.leave_none(ctx))
             if outcome in ("failed", "paused") and not self._plan.goes_back:
-                why = f"{why} {dead_workers.without(self._plan, self._cluster.state)}".rstrip()
+                why = with_notes(why, dead_workers.without(self._plan, self._cluster.state))
             if outcome not in run_view.ENDED and not self._plan.goes_back:
                 ctx.evidence(ways.EVIDENCE, ctx.way_back())
         if outcome != "aborted":
-            why = " ".join([why, *await self._machines_go_on(over=outcome == "done")])
+            why = with_notes(why, *await self._machines_go_on(over=outcome == "done"))
         self._watchers.finish()
         digest = self._plan.digest
         if outcome in run_view.ENDED and digest in dict(self._record.view().approvals):

@@ -27,7 +27,7 @@ from pawl.model.plan import Plan
 from pawl.model.settings.layout import COMPONENTS
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.rules.run_view import RunView
-from pawl.steps import api_server, etcd_health
+from pawl.steps import api_server, etcd_health, startup_failure
 
 
 class Out(NamedTuple):
@@ -147,6 +147,7 @@ async def _put_back(ctx: Context, out: Sequence[Out]) -> list[str]:
     """Start and un-drain them as they were before; returns a sentence on each. What cannot be put
     back keeps nothing else down."""
     told: dict[Out, str] = {}
+    same_cause: dict[tuple[str, str], list[Out]] = {}
     for it in out:
         ctx.waiting(f"{it} was left out of service by {it.by}, and is put back.")
         try:
@@ -156,9 +157,16 @@ async def _put_back(ctx: Context, out: Sequence[Out]) -> list[str]:
                     raise StepFailed(f"the host has {what}, and a voter without its log does harm.")
             if it.version:
                 async with ctx.effect("revive", f"{it.host}/{it.component}") as epoch:
-                    await ctx.tools.runtime.revive(it.host, it.component, epoch)
+                    revive = partial(ctx.tools.runtime.revive, it.host, it.component, epoch)
+                    await startup_failure.unless_crashing(ctx, it.host, it.component, revive)
         except (StepFailed, Unreachable) as error:
-            told[it] = f"{it} was left stopped by {it.by}, and cannot be started: {error}"
+            # A kubelet that is down keeps all its static pods down. Report that once.
+            failed = same_cause.setdefault((it.host, str(error).replace(it.component, "")), [])
+            failed.append(it)
+            names = ", ".join(each.component for each in failed)
+            subject = f"{names} on {it.host} {'was' if len(failed) == 1 else 'were'}"
+            told |= dict.fromkeys(failed, "")
+            told[it] = f"{subject} left stopped by {it.by}, and cannot be started: {error}"
     for it in out:
         if it in told:
             continue
@@ -168,7 +176,7 @@ async def _put_back(ctx: Context, out: Sequence[Out]) -> list[str]:
             await _serves(ctx, it)
         except (StepFailed, Unreachable) as error:
             told[it] = f"{it} was left out of service by {it.by}, and is not well yet: {error}"
-    return list(told.values())
+    return [sentence for sentence in told.values() if sentence]
 
 
 async def _serves(ctx: Context, it: Out) -> None:

@@ -5,7 +5,15 @@ from __future__ import annotations
 from typing import TypedDict
 
 from pawl.engine.guard import Guard
-from pawl.model.events import AnyEvent, EffectIntended, Evidence, StepDone, StepFailed, Waiting
+from pawl.model.events import (
+    AnyEvent,
+    EffectDone,
+    EffectIntended,
+    Evidence,
+    StepDone,
+    StepFailed,
+    Waiting,
+)
 from pawl.ports.clock import Clock
 from pawl.ports.journal import Journal
 from pawl.rules import run_view
@@ -59,6 +67,8 @@ class RunJournal:
         """
         if isinstance(event, StepDone | StepFailed):
             self._waits.clear()
+        elif isinstance(event, EffectDone) and event.effect not in run_view.MOVES:
+            self._waits.pop(event.step, None)  # so that `pawl runs` shows the next wait again
         if not self.lost:
             self._journal.append(event)
         self.narrator.event(event)

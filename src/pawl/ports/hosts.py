@@ -74,6 +74,10 @@ class Hosts(Protocol):
         """Return the seconds since the host's boot, by its own clock. Reads only."""
         ...
 
+    async def component_log(self, host: str, component: str) -> str:
+        """Return the last few hundred lines of a component's log, unredacted; "" if it has none."""
+        ...
+
     async def installing(self, host: str) -> str:
         """Return the name of a program that installs packages there now, so that no other one can;
         "" for none. Reads only."""

@@ -7,6 +7,7 @@ reused pid is never signalled. It is given its configuration as pawl has read it
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import subprocess
@@ -66,6 +67,7 @@ def running(out_dir: Path) -> Handle | None:
 def detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
     """Start a command that outlives this process and its terminal, and return it. `log` (0600)
     holds what it prints, in place of what was there. Raises OSError."""
+    logging.getLogger("pawl.process").info("starting in the background: %s", " ".join(argv))
     out = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     try:
         return subprocess.Popen(

@@ -56,6 +56,13 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
     target: str
 
 
+class Activity(msgspec.Struct, frozen=True, kw_only=True):
+    """The wait or the change that a step is busy with ("" if unknown), and its Unix start time."""
+
+    description: str
+    since: float
+
+
 class GatesView(msgspec.Struct, frozen=True, kw_only=True):
     """What measurements say. A `pawl resume` after their pause, or after their patience, takes note
     of what they said: failures known then are `accepted`, and if they could not tell, a person has
@@ -145,6 +152,8 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     between. What is waited for otherwise (an approval, a gate, another try) is none of that."""
     troubled: str = ""
     """The step that could not begin because of it."""
+    activities: dict[str, Activity] = {}
+    """The current activity of each running or waiting step, by step ID."""
     unfinished: tuple[Effect, ...] = ()
     drained: tuple[str, ...] = ()
     """Hosts that the run took out of the load balancer, or was about to, and has not put back."""
@@ -231,6 +240,7 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
         view = replace(view, epoch=event.epoch)
     elif event.epoch and event.epoch < view.epoch:
         return view
+    view = replace(view, activities=_activities(view, event))
     match event:
         case RunStarted():
             return replace(
@@ -378,6 +388,29 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
             return view
         case _:
             assert_never(event)
+
+
+def _activities(view: RunView, event: AnyEvent) -> dict[str, Activity]:
+    """Return the activities after an event. An eviction does not replace the wait of its drain."""
+    activities = view.activities
+    if isinstance(event, StepStarted | StepDone | StepFailed):
+        activities = {s: a for s, a in activities.items() if view.step(s).running}
+    match event:
+        case RunStarted() | RunEnded():
+            return {}
+        case StepDone() | StepFailed():
+            return {step: a for step, a in activities.items() if step != event.step}
+        case Waiting():
+            description = event.why
+        case EffectIntended() if event.effect not in MOVES:
+            description = f"{event.effect} {event.target}"
+        case EffectDone() if event.effect not in MOVES:
+            description = ""
+        case StepStarted():
+            description = ""
+        case _:
+            return activities
+    return {**activities, event.step: Activity(description=description, since=event.at)}
 
 
 def _open_again(view: RunView) -> RunView:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
 from pawl.engine.lease_watch import LeaseWatch
@@ -104,6 +104,10 @@ class SimSession(NothingBreaks):
         self.gathering = nullcontext
         self.gating: Gating | None = None
         self.silencing: Silencing | None = None
+
+    def debug_log(self, run: str) -> AbstractContextManager[Path | None]:
+        """Write no debug log: a simulation has no state directory."""
+        return nullcontext()
 
     def read_schedule(self) -> None:
         """Keep the windows and freezes of `config`: there is no file."""

@@ -78,6 +78,14 @@ class SimHosts(SimPort):
         world, found = await self.reach(host)
         return world.now - found.booted
 
+    async def component_log(self, host: str, component: str) -> str:
+        _, found = await self.reach(host)
+        unit = found.units.get(component)
+        if unit is None:
+            return ""
+        crash = f'"command failed" err="simulated crash of {component} {unit.version}"\n'
+        return f"starting {component} {unit.version}\n{crash if unit.restarts else ''}"
+
     async def installing(self, host: str) -> str:
         world, _ = await self.reach(host)
         return world.installing.get(host, "")

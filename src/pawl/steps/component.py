@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 
 from pawl.engine.context import HOSTS, Context, Late, Why
 from pawl.model.binaries import Place
@@ -28,11 +29,10 @@ from pawl.model.graceful_stop import GracefulStop
 from pawl.ports.hosts import Release
 from pawl.ports.observer import Part
 from pawl.rules.checks.hosts import would_not_come_back
-from pawl.steps import programs, staging
+from pawl.steps import programs, staging, startup_failure
 from pawl.steps.reachability import reachable, silent
+from pawl.steps.startup_failure import CRASHES
 
-CRASHES = 2
-"""Restarts by the host itself that make a crash loop (measured; docs/safety.md)."""
 HOST_EVERY = 1.0
 """Seconds between two readings of a host while a component starts there that tells its health
 itself. A reading takes about 0.1 s of the host's processors, which the start needs (measured)."""
@@ -122,7 +122,7 @@ async def perform(ctx: Context, swap: Swap) -> None:
     try:
         await _until_healthy(ctx, swap, swap.healthy, host)
     except Late as late:
-        await _go_back(ctx, swap, str(late))
+        await _go_back(ctx, swap, late)
     if other := await programs.other(ctx, swap.place(swap.target)):
         raise StepFailed(f"{other} Somebody changes files there: find out who, then: pawl resume.")
 
@@ -176,7 +176,7 @@ async def _bring(ctx: Context, swap: Swap) -> Host:
             try:
                 await start(ctx, swap.host, swap.component)
             except Late as late:
-                await _go_back(ctx, swap, str(late))
+                await _go_back(ctx, swap, late)
             return host
     raise StepFailed(
         f"{swap.component} on {swap.host} does not stay as it was put: somebody or something "
@@ -255,22 +255,23 @@ def _has_way_back(ctx: Context, swap: Swap) -> bool:
     return other and not swap.closed(ctx.state)
 
 
-async def _go_back(ctx: Context, swap: Swap, what: str) -> None:
-    """Start the old binary on the same data again, and raise: the step has failed."""
+async def _go_back(ctx: Context, swap: Swap, cause: Late) -> None:
+    """Report a failed start, roll back to the old binary on the same data, and fail the step."""
     state = await ctx.look(swap.host, parts=swap.parts)
-    new = f"{swap.component} {swap.target} on {swap.host} did not become healthy: {what}"
+    summary = f"{swap.component} {swap.target} on {swap.host} did not become healthy: {cause}"
+    failure = await startup_failure.diagnose(ctx, swap.host, swap.component, summary, cause)
     it = state.installed(swap.host, swap.component)
-    look = f"Look at {it.log_hint} on {swap.host}"
     same_binary = swap.healthy_before is None or swap.source in ("", swap.target)
     if same_binary and flags.same(it.flags, swap.flags_before(it.flags)):
-        raise StepFailed(f"{new} There is no older binary to go back to.")
+        raise StepFailed(failure.message("There is no older binary to roll back to."))
     if closed := swap.closed(state):
-        raise StepFailed(f"{new} The old binary is no way back: {closed}")
-    back = swap.healthy_before or swap.healthy
+        raise StepFailed(failure.message(f"A rollback is not possible: {closed}"))
+    back, version = swap.healthy_before or swap.healthy, swap.source or swap.target
+    ctx.waiting(f"{failure.report}\nRolling back to {swap.component} {version}.")
     try:
         await swap.goes_back()
-        await stop(ctx, swap.host, swap.component, swap.source or swap.target)
-        await switch(ctx, swap.host, swap.component, swap.source or swap.target)
+        await stop(ctx, swap.host, swap.component, version)
+        await switch(ctx, swap.host, swap.component, version)
         host = await reachable(ctx, swap.host)
         await set_flags(ctx, host, swap.component, swap.flags_before)
         await start(ctx, swap.host, swap.component)
@@ -278,14 +279,10 @@ async def _go_back(ctx: Context, swap: Swap, what: str) -> None:
     except Temporary:
         raise
     except (StepFailed, Unreachable) as error:
-        raise StepFailed(
-            f"{new} Going back to {swap.source or swap.target} did not succeed either: {error} "
-            f"{look}."
-        ) from error
-    raise WentBack(
-        f"{new} {swap.component} {swap.source or swap.target} runs there again, healthy, on the "
-        f"same data. {look}, fix the cause, then: pawl resume."
-    )
+        reason = " in the same way." if str(error) == str(cause) else f": {error}"
+        raise StepFailed(failure.message(f"The rollback to {version} failed{reason}")) from error
+    outcome = f"{swap.component} {version} runs there again, healthy, on the same data."
+    raise WentBack(failure.message(f"Rolled back: {outcome}"))
 
 
 class WentBack(StepFailed):
@@ -369,8 +366,11 @@ async def start(ctx: Context, host: str, component: str) -> None:
         await _complete_manifest(ctx, host, component, more)
     async with ctx.effect("start", f"{host}/{component}") as epoch:
         try:
-            await ctx.tools.runtime.start(host, component, epoch)
-        except Temporary:
+            begin = partial(ctx.tools.runtime.start, host, component, epoch)
+            await startup_failure.unless_crashing(ctx, host, component, begin)
+        except (Temporary, Late):
             raise
         except StepFailed as error:
-            raise Late(str(error)) from error
+            # If a static pod does not start at all, the reason is in the log of the kubelet.
+            culprit = "kubelet" if ctx.tools.config.layout.is_pod(component) else component
+            raise startup_failure.StartFailed(str(error), culprit) from error

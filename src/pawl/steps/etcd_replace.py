@@ -21,7 +21,7 @@ from pawl.model.actions import ReplaceEtcdMachine
 from pawl.model.errors import Refused, StepFailed, Temporary, Unclassifiable, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.ports.machines import Image, Machines
-from pawl.steps import component, etcd_health, programs
+from pawl.steps import component, etcd_health, programs, startup_failure
 from pawl.steps.etcd_swap import healthy_at, old_binary_refused, upgraded
 from pawl.steps.executors import performs
 from pawl.steps.reachability import reachable, silent
@@ -168,7 +168,7 @@ def _crashes(ctx: Context, host: str) -> Why:
         if found is None or not found.reachable:
             return ""
         it = found.of("etcd")
-        if it.restarts >= component.CRASHES or it.state == "failed":
+        if it.restarts >= startup_failure.CRASHES or it.state == "failed":
             return f"etcd on {host} ends at each start ({it.state}, {it.restarts} restarts)."
         return ""
 
@@ -193,25 +193,29 @@ async def _go_back(ctx: Context, action: ReplaceEtcdMachine, what: str) -> None:
             f"{new} The old image was not tried, because etcd cannot be stopped there first. The "
             "machine's console may tell what is wrong with it."
         )
+    failure = await startup_failure.diagnose(ctx, host, "etcd", new)
     if closed := old_binary_refused(host, action.source, state):
         await _quarantine(ctx, host)
-        raise StepFailed(f"{new} The old image is no way back: {closed} etcd is stopped there.")
+        outcome = f"A rollback to the old image is not possible: {closed} etcd is stopped there."
+        raise StepFailed(failure.message(outcome))
+    ctx.waiting(f"{failure.report}\nRolling back to the image of etcd {action.source}.")
+    new = f"{failure.report}\n"
     try:
         await component.stop(ctx, host, "etcd")
-        await _make_anew(ctx, host, action.source, f"{new} ")
+        await _make_anew(ctx, host, action.source, new)
         await _comes_up(ctx, host, action.source)
     except (Late, Unreachable) as error:
         if silent(host, await ctx.look(host)):
-            raise StepFailed(f"{new} Then the machine of the old image: {error}") from error
+            raise StepFailed(f"{new}Then the machine of the old image: {error}") from error
         await _quarantine(ctx, host)
         raise Unclassifiable(
-            f"{new} The old image did not help either ({error}), so the data disk of {host} is "
+            f"{new}The old image did not help either ({error}), so the data disk of {host} is "
             "most likely empty or damaged. etcd is stopped there, and the disk is kept as "
             "evidence. The other members serve; replace this one by `member remove`, an empty "
             "directory and `member add`, then: pawl resume."
         ) from error
     raise component.WentBack(
-        f"{new} The machine was made again from the image of {action.source} and is healthy on "
+        f"{new}The machine was made again from the image of {action.source} and is healthy on "
         "the same data. Find out what is wrong with the new image, then: pawl resume."
     )
 

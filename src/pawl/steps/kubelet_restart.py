@@ -13,13 +13,13 @@ from contextlib import suppress
 from functools import partial
 
 from pawl.engine.concurrent import gather
-from pawl.engine.context import Context, Why
+from pawl.engine.context import Context, Late, Why
 from pawl.model.actions import SwapNode
 from pawl.model.actions.controllers import CONTROLLERS
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.ports.observer import Part
-from pawl.steps import api_server, controllers, etcd_health
+from pawl.steps import api_server, controllers, etcd_health, startup_failure
 from pawl.steps.component import HOST_EVERY, Untouched, fell, start, stop
 from pawl.steps.reachability import reachable
 
@@ -79,14 +79,17 @@ async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
         found = await reachable(ctx, host)
         if not found.of(name).up:
             await start(ctx, host, name)
-        await ctx.until(
-            partial(sick, host, (name,)),
-            host,
-            seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
-            stop=fell(found, name),
-            parts=PARTS,
-            hosts_every=0.0 if name in CONTROLLERS else HOST_EVERY,
-        )
+        try:
+            await ctx.until(
+                partial(sick, host, (name,)),
+                host,
+                seconds=max(ctx.timeouts.member_healthy, ctx.timeouts.apiserver_ready),
+                stop=fell(found, name),
+                parts=PARTS,
+                hosts_every=0.0 if name in CONTROLLERS else HOST_EVERY,
+            )
+        except Late as late:
+            raise startup_failure.StartFailed(str(late), name) from late
 
     for turn in _turns(pods):
         await gather(begin, turn)
@@ -131,13 +134,23 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
                 return f"the kubelet on {host} may start {component} anew yet."
         return sick(host, [c for c in action.restarts if c not in CONTROLLERS], state)
 
-    await ctx.until(
-        why,
-        host,
-        seconds=ctx.timeouts.member_healthy + ctx.timeouts.apiserver_ready,
-        times=times,
-        parts=PARTS,
-    )
+    before = {name: ctx.state.installed(host, name).restarts for name in action.restarts}
+
+    def crash_loop(state: ClusterState) -> str:
+        # One restart is caused by the new kubelet. Controllers exit while their API server is down.
+        for name in (n for n in action.restarts if n not in CONTROLLERS):
+            if state.installed(host, name).restarts - before[name] > startup_failure.CRASHES:
+                return f"{name} on {host} is in a crash loop."
+        return ""
+
+    seconds = ctx.timeouts.member_healthy + ctx.timeouts.apiserver_ready
+    try:
+        await ctx.until(why, host, seconds=seconds, times=times, stop=crash_loop, parts=PARTS)
+    except Late as late:
+        ordered = (name for turn in _turns(action.restarts) for name in turn)
+        culprit = next((name for name in ordered if sick(host, (name,), ctx.state)), "kubelet")
+        failure = await startup_failure.diagnose(ctx, host, culprit, str(late), late)
+        raise Late(failure.message()) from late
     if "etcd" in action.restarts:
         await etcd_health.caught_up(ctx, host)
     if api_server.COMPONENT in action.restarts:

@@ -14,6 +14,7 @@ import anyio
 from anyio.abc import ByteReceiveStream
 from anyio.streams.buffered import BufferedByteReceiveStream
 
+from pawl.adapters.call_log import log_exit
 from pawl.adapters.process_groups import end_group
 from pawl.ports.artifacts import ArtifactProgress, Report
 
@@ -59,6 +60,7 @@ class Go:
         that an interrupt ends its compilers too. Raises GoFailed, except when `may_fail` and there
         is output to judge by.
         """
+        started = time.monotonic()
         process = await anyio.open_process(
             [self._program, *arguments],
             cwd=self._directory,
@@ -78,6 +80,8 @@ class Go:
         except BaseException:
             await end_group(process, signal.SIGTERM, self._grace)
             raise
+        finally:
+            log_exit([self._program, *arguments], process.returncode, started)
         text = b"".join(out).decode(errors="replace")
         if code != 0 and not (may_fail and text):
             quoted = "; ".join(last) or f"exit status {code}"

@@ -11,6 +11,7 @@ from typing import Any, Protocol
 
 import anyio.to_thread
 
+from pawl.adapters.call_log import CHANGE, POLL, logged
 from pawl.model.errors import ConfigError, PawlError, StepFailed, Temporary, Unreachable
 
 CONNECT_SECONDS, READ_SECONDS, ATTEMPTS = 3.0, 10.0, 4
@@ -114,7 +115,9 @@ class Boto:
                 )
             return dict(answer)
 
-        return await anyio.to_thread.run_sync(ask, abandon_on_cancel=True)
+        is_read = operation.startswith(("describe_", "get_", "list_"))
+        with logged("aws", f"{service} {operation}", POLL if is_read else CHANGE):
+            return await anyio.to_thread.run_sync(ask, abandon_on_cancel=True)
 
     def _client(self, service: str) -> Any:
         """Return the client of a service; making one takes half a second, and one thread."""

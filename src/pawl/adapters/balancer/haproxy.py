@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from pawl.adapters.balancer import configfile, runtime
+from pawl.adapters.call_log import READ, logged
 from pawl.adapters.hosts.ssh import SocketSilent, SshHosts
 from pawl.model.endpoints import with_port
 from pawl.model.errors import StepFailed, Temporary, Unreachable
@@ -115,9 +116,12 @@ class HaproxyBalancer:
         `note`: a server's new state and its name, for the guard to keep what is drained."""
         host = self._config.host
         try:
-            said = await self._guard.guarded(
-                host, epoch, "socket", self._config.socket, *note, stdin=command + "\n", since=since
-            )
+            with logged("haproxy", f"{host}: {command}") as call:
+                socket = self._config.socket
+                said = await self._guard.guarded(
+                    host, epoch, "socket", socket, *note, stdin=command + "\n", since=since
+                )
+                call.result = repr(said.strip()) if said.strip() else "done"
         except SocketSilent as error:
             raise self._silent(str(error)) from error
         return said.strip()
@@ -131,7 +135,9 @@ class HaproxyBalancer:
     async def _ask(self, command: str) -> str:
         config = self._config
         try:
-            return await self._guard.ask_socket(config.host, config.socket, command, self._timeout)
+            with logged("haproxy", f"{config.host}: {command}", READ):
+                host, socket = config.host, config.socket
+                return await self._guard.ask_socket(host, socket, command, self._timeout)
         except SocketSilent as error:
             raise self._silent(str(error)) from error
 

@@ -27,6 +27,7 @@ import asyncssh
 import msgspec
 from msgspec.structs import force_setattr
 
+from pawl.adapters.call_log import READ, describe_command, logged
 from pawl.adapters.deadlines import cause
 from pawl.adapters.hosts.inventory import Inventory
 from pawl.adapters.hosts.kept_shell import Ended, KeptShell, TooLong
@@ -157,6 +158,14 @@ class Connections:
     ) -> Ran:
         """Run a command by its argument list; `timeout` covers connecting too. A file that is open
         for reading is sent piece by piece."""
+        with logged("ssh", f"{name}: {describe_command(argv, stdin)}") as call:
+            ran = await self._run(name, argv, timeout, stdin)
+            call.exited(ran.code, ran.err)
+        return ran
+
+    async def _run(
+        self, name: str, argv: Sequence[str], timeout: float, stdin: str | bytes | BinaryIO
+    ) -> Ran:
         async with self._use(name, timeout) as connection:
             process = await self._begun(name, connection, argv)
             with contextlib.suppress(BrokenPipeError):  # it may end without reading all
@@ -222,7 +231,20 @@ class Connections:
     ) -> tuple[Ran, float, float]:
         """As `ask`, with the local times before sending and at the first byte of the answer, which
         has `most` bytes at most."""
-        most = min(most, self._most)
+        with logged("ssh", f"{name}: {describe_command(argv, stdin, READ)}", READ) as call:
+            answer = await self._ask(name, argv, timeout, stdin, clock, min(most, self._most))
+            call.exited(answer[0].code, answer[0].err)
+        return answer
+
+    async def _ask(
+        self,
+        name: str,
+        argv: Sequence[str],
+        timeout: float,
+        stdin: str,
+        clock: Callable[[], float],
+        most: int,
+    ) -> tuple[Ran, float, float]:
         async with self._use(name, timeout) as connection:
             if idle := self._idle.pop(name, None):
                 with contextlib.suppress(Ended):  # somebody may have ended it while it waited
@@ -252,8 +274,12 @@ class Connections:
         self, name: str, argv: Sequence[str], *, timeout: float
     ) -> AsyncIterator[asyncssh.SSHClientProcess[bytes]]:
         """Yield a running command, for callers that talk to it or read a long answer."""
-        async with self._use(name, timeout) as connection:
-            yield await self._begun(name, connection, argv)
+        with logged("ssh", f"{name}: {describe_command(argv, level=READ)}", READ) as call:
+            async with self._use(name, timeout) as connection:
+                process = await self._begun(name, connection, argv)
+                yield process
+                if process.exit_status is not None:
+                    call.exited(process.exit_status)
 
     async def _begun(
         self, name: str, connection: asyncssh.SSHClientConnection, argv: Sequence[str]
@@ -283,9 +309,10 @@ class Connections:
             if kept is not None and not kept.is_closed():
                 return kept
             host = await self.inventory.find(name)
-            connection = await log_in(
-                self._ssh, name, host.address, await self._through(), self._login
-            )
+            with logged("ssh", f"{name}: log in as {self._ssh.user} at {host.address}", READ):
+                connection = await log_in(
+                    self._ssh, name, host.address, await self._through(), self._login
+                )
             try:
                 await self._ask_shell(name, connection)
                 await self._ask_sudo(name, connection)

@@ -21,6 +21,7 @@ import asyncio
 import os
 import re
 import tempfile
+import time
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
@@ -30,6 +31,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from msgspec.structs import replace
 
 from pawl.adapters import confine
+from pawl.adapters.call_log import log_exit
 from pawl.adapters.hosts import flagcheck
 from pawl.compat.adapters.manifests.trees import Unparsable
 from pawl.compat.adapters.manifests.values import documents
@@ -257,6 +259,7 @@ async def _probe(
     binary: Path, component: str, flags: Sequence[str], probe: flagcheck.Probe | None, place: str
 ) -> tuple[str, ...]:
     poison = (probe or flagcheck.probe_of(component, flags)).poison
+    started = time.monotonic()
     try:
         process = await asyncio.create_subprocess_exec(
             *confine.command(place, str(binary), [*flags, *poison]),
@@ -278,6 +281,7 @@ async def _probe(
         if process.returncode is None:
             process.kill()
             await process.wait()
+        log_exit([binary, *flags, *poison], process.returncode, started)
     text = out.decode("utf-8", "replace")
     if process.returncode == confine.REFUSED and confine.SAYS in text:
         raise Unreachable(text.strip())

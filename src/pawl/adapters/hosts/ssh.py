@@ -28,6 +28,7 @@ from pawl.model.text import line
 from pawl.ports.hosts import Left, PlanStatus
 
 GUARD = resources.files("pawl.adapters.hosts").joinpath("guard.sh").read_text()
+COMPONENT_LOG = resources.files("pawl.adapters.hosts").joinpath("component_log.sh").read_text()
 RESTORES = "/var/tmp/pawl-restore-"
 INSTALL = """\
 set -eu
@@ -122,9 +123,11 @@ class SshHosts:
         *,
         call_seconds: float = 10.0,
         restores: str = RESTORES,
+        pod_logs: str = "/var/log/pods",
     ) -> None:
         """`call_seconds` is the least deadline of a short command; a snapshot is restored in a
-        directory whose path begins with `restores`."""
+        directory whose path begins with `restores`. The kubelet stores logs in `pod_logs`."""
+        self._pod_logs = pod_logs
         self.connections = connections
         self._layout = layout
         self._timeouts = timeouts
@@ -240,6 +243,15 @@ class SshHosts:
         if told is None:
             raise Unreachable(f"{host} does not tell its uptime: {ran.said}")
         return float(told[1])
+
+    async def component_log(self, host: str, component: str) -> str:
+        if self._layout.is_pod(component):
+            node = (await self.connections.inventory.find(host)).node_name
+            source = ["pod", f"{self._pod_logs}/kube-system_{component}-{node}_", component]
+        else:
+            source = ["unit", self._layout.unit_of(component)]
+        argv = ["/bin/sh", "-c", COMPONENT_LOG, "sh", *source]
+        return (await self.connections.ask(host, argv, timeout=self.call_seconds)).out
 
     async def installing(self, host: str) -> str:
         told = await self.ask(host, ["/bin/sh", "-c", INSTALLING])

@@ -68,6 +68,10 @@ async def read_api_server(
         _inflight(client, url) if load else _nothing(),
         return_exceptions=True,
     )
+    is_ready = isinstance(readiness, tuple) and readiness[0] == 200
+    if isinstance(version, KubeRefused) and version.code == 403 and not is_ready:
+        # A starting API server denies all requests until it has loaded the RBAC rules.
+        version = Unreachable("it is starting and does not authorize requests yet")
     unread: dict[str, Unread] = {}
     for result, what in ((version, ""), (readiness, " readyz"), (inflight, "")):
         if isinstance(result, PawlError):

@@ -6,6 +6,7 @@ from __future__ import annotations
 import base64
 import os
 import subprocess
+import time
 from collections.abc import AsyncGenerator, Generator
 from datetime import UTC, datetime
 from typing import Any
@@ -15,6 +16,7 @@ import anyio
 import httpx2
 import msgspec
 
+from pawl.adapters.call_log import log_exit
 from pawl.model.errors import Unreachable
 from pawl.probes.kubeconfig import Context, Plugin, unusable
 
@@ -120,6 +122,7 @@ class ExecAuth(httpx2.Auth):
         environment = dict(os.environ)
         environment["KUBERNETES_EXEC_INFO"] = msgspec.json.encode(info).decode()
         environment.update((e.name, e.value) for e in plugin.env or ())
+        started = time.monotonic()
         try:
             with anyio.fail_after(EXEC_SECONDS):
                 done = await anyio.run_process(
@@ -129,10 +132,12 @@ class ExecAuth(httpx2.Auth):
                     check=False,
                 )
         except (OSError, TimeoutError) as error:
+            log_exit([plugin.command], None, started)
             raise Unreachable(
                 f"the credential plugin {plugin.command} of the kubeconfig failed: "
                 f"{error or 'no answer in time'}"
             ) from error
+        log_exit([plugin.command], done.returncode, started)  # its arguments may be secrets
         if done.returncode != 0:
             # What it says may hold a token, and errors go into the journal and reports.
             raise Unreachable(

@@ -16,6 +16,7 @@ import re
 import signal
 import subprocess
 import tempfile
+import time
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -24,6 +25,7 @@ from typing import IO, Any
 import anyio
 import anyio.to_thread
 
+from pawl.adapters.call_log import log_exit
 from pawl.adapters.process_groups import end_group
 from pawl.model.errors import PASSWORD, StepFailed, Unreachable
 from pawl.model.settings.machines import TerraformConfig
@@ -148,9 +150,10 @@ class Terraform:
             log.truncate(0)
             if machine:  # else the mark of one that was cut off stays
                 self._machine.write_text(machine)
-            process = self._begin(log)
+            process, started = self._begin(log), time.monotonic()
             saved, self._saved = self._saved, None  # Terraform's own now, also if pawl ends first
         code = await anyio.to_thread.run_sync(process.wait, abandon_on_cancel=True)
+        log_exit([*self._words, "apply"], code, started)
         self._saved = saved
         self.discard()
         if code:
@@ -206,6 +209,7 @@ class Terraform:
 
     async def _read(self, *words: str) -> str:
         """Return what a command says that changes nothing."""
+        started = time.monotonic()
         try:
             process = await anyio.open_process(
                 [*self._words, *words], env=self._environment, stdin=subprocess.DEVNULL,
@@ -229,6 +233,8 @@ class Terraform:
         except BaseException:  # on SIGINT it lets the state's lock go
             await end_group(process, signal.SIGINT, self._grace)
             raise
+        finally:
+            log_exit([*self._words, *words], process.returncode, started)
         if process.returncode:
             text = said["error"] or said["out"]
             raise StepFailed(self._complaint(words[0], text.decode(errors="replace")))

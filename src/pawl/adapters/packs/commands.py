@@ -12,6 +12,7 @@ from pathlib import Path
 
 import anyio
 
+from pawl.adapters.call_log import log_exit
 from pawl.adapters.process_groups import end_group
 from pawl.measure.pack import Ended
 
@@ -45,6 +46,7 @@ async def run(
             start_new_session=True,
         )
     except OSError as error:
+        log_exit(command, None, began)
         return Ended(code=None, seconds=0.0, trouble=f"{command[0]} cannot be started: {error}")
     kept = bytearray()
 
@@ -70,6 +72,7 @@ async def run(
             await end_group(process, signal.SIGTERM, grace)
         with anyio.CancelScope(shield=True):
             await process.aclose()
+        log_exit(command, process.returncode, began)
     return Ended(
         code=None if trouble else process.returncode,
         seconds=time.monotonic() - began,

@@ -16,7 +16,8 @@ TAKE = {
     "--config": (
         "abort", "approve", "artifact fetch", "changelog", "config check",
         "inventory", "pause", "plan", "probe start", "probe status", "probe stop", "report",
-        "resume", "rollback", "run", "runs", "scan", "status", "terraform check", "verify",
+        "resume", "rollback", "run", "runs", "scan", "status",
+        "support-bundle", "terraform check", "verify",
         "verify gates", "verify pack", "versions", "waive", "watch", "watch-upgrade", "workloads",
     ),
     "--fleet": (

@@ -27,6 +27,7 @@ from pawl.model.durations import duration
 from pawl.model.errors import ConfigError, JournalLost, Refused
 from pawl.ports.lock import Locked
 from pawl.rules import approvals
+from pawl.rules.activity import current_activity
 from pawl.rules.run_view import ENDED, RunView, goes_on
 from pawl.rules.standing import cut_off
 
@@ -383,7 +384,7 @@ async def runs(
 
 def _row(view: RunView, *, alive: bool) -> tuple[str, ...]:
     began = view.started_at or 0.0
-    at = ", ".join(view.running) or view.waiting or "between two steps"
+    at = current_activity(view, time.time()) or "between two steps"
     if view.outcome:
         stands = f"{view.outcome}: {view.outcome_why}"
     else:

@@ -12,7 +12,7 @@ _pawl() {
   local options_with_values='--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
 
   # Build list of all valid command names (to distinguish from positionals)
-  local all_commands='abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report resume revert rollback run runs scan schema serve ssh start status stop stored terraform up verify versions waive watch watch-upgrade work workloads'
+  local all_commands='abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report resume revert rollback run runs scan schema serve ssh start status stop stored support-bundle terraform up verify versions waive watch watch-upgrade work workloads'
 
   # Detect command path by collecting valid command words only
   local -a cmd_path=()
@@ -74,7 +74,7 @@ _pawl() {
           [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
         done
       else
-        local -a _c=("versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "lab" "demo" "init" "config" "terraform" "artifact" "completion" "status" "plan" "waive" "workloads" "approve" "run" "pause" "resume" "abort" "rollback" "runs" "fleet" "serve" "report" "watch-upgrade" "verify" "gitops" "probe")
+        local -a _c=("versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "lab" "demo" "init" "config" "terraform" "artifact" "completion" "status" "plan" "waive" "workloads" "approve" "run" "pause" "resume" "abort" "rollback" "runs" "fleet" "serve" "report" "watch-upgrade" "support-bundle" "verify" "gitops" "probe")
         local _q
         COMPREPLY=()
         for _x in "${_c[@]}"; do
@@ -1037,6 +1037,35 @@ _pawl() {
                 for _x in "${_c[@]}"; do
                   [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
                 done
+                ;;
+              --config)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              -c)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              *)
+                COMPREPLY=()
+                ;;
+            esac
+          fi
+          ;;
+        "support-bundle")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--out" "--offline" "--config" "-c" "--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            local _value_prev="${prev}"
+            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
+              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
+            fi
+            case "$_value_prev" in
+              --out)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
                 ;;
               --config)
                 COMPREPLY=( $(compgen -f -- "${cur}") )

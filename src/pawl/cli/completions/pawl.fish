@@ -6,7 +6,7 @@ function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
     set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
-    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report resume revert rollback run runs scan schema serve ssh start status stop stored terraform up verify versions waive watch watch-upgrade work workloads'
+    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report resume revert rollback run runs scan schema serve ssh start status stop stored support-bundle terraform up verify versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -100,6 +100,7 @@ complete -c pawl -n __fish_use_subcommand -a 'fleet' -d 'Upgrade many clusters i
 complete -c pawl -n __fish_use_subcommand -a 'serve' -d 'Show how clusters stand: what needs you first, live, with the reason of each wa…'
 complete -c pawl -n __fish_use_subcommand -a 'report' -d 'Prove what a run did: steps, versions, what users felt, what was given back.'
 complete -c pawl -n __fish_use_subcommand -a 'watch-upgrade' -d 'Run another tool'\''s upgrade command, measure what users notice meanwhile, and re…'
+complete -c pawl -n __fish_use_subcommand -a 'support-bundle' -d 'Write the configuration, plan, events, report, status and logs to one archive.'
 complete -c pawl -n __fish_use_subcommand -a 'verify' -d 'Judge by measurements whether users are served by new nodes as well as by old o…'
 complete -c pawl -n __fish_use_subcommand -a 'gitops' -d 'Upgrade by pull request: one changed line is reviewed with its plan, merged, an…'
 complete -c pawl -n __fish_use_subcommand -a 'probe' -d 'Send small requests as users do, and record what fails or is slow.'
@@ -807,6 +808,15 @@ complete -c pawl -n '__fish_pawl_using_command status' -s o -x -a 'table json ya
 complete -c pawl -n '__fish_pawl_using_command status' -l watch -d 'Read again every 2 s until Ctrl-C.'
 complete -c pawl -n '__fish_pawl_using_command status' -l config -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
 complete -c pawl -n '__fish_pawl_using_command status' -s c -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
+
+# Options for: support-bundle
+complete -c pawl -n '__fish_pawl_using_command support-bundle' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command support-bundle' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command support-bundle' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command support-bundle' -l out -r -F -d 'The archive to write. Defaults to pawl-support-TIMESTAMP.tar.gz.'
+complete -c pawl -n '__fish_pawl_using_command support-bundle' -l offline -d 'Do not contact the cluster or its hosts.'
+complete -c pawl -n '__fish_pawl_using_command support-bundle' -l config -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command support-bundle' -s c -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
 
 # Subcommands for: terraform
 complete -c pawl -n '__fish_pawl_using_command terraform' -a 'check' -d 'Tell what makes the module unsafe for a roll, and the lines that fix it.'

@@ -43,6 +43,7 @@ _cyclopts_pawl() {
         'serve:Show how clusters stand\: what needs you first, live, with the reason of each wa…'
         'report:Prove what a run did\: steps, versions, what users felt, what was given back.'
         'watch-upgrade:Run another tool'\''s upgrade command, measure what users notice meanwhile, and re…'
+        'support-bundle:Write the configuration, plan, events, report, status and logs to one archive.'
         'verify:Judge by measurements whether users are served by new nodes as well as by old o…'
         'gitops:Upgrade by pull request\: one changed line is reviewed with its plan, merged, an…'
         'probe:Send small requests as users do, and record what fails or is slow.'
@@ -1667,6 +1668,30 @@ _cyclopts_pawl() {
             '*--kubeconfig[The API alone, with this kubeconfig and no pawl.yaml.]:kubeconfig:_files' \
             '*--after[Seconds that are measured after its end\: what it has left behind may still rest…]:after' \
             '*--out[Directory for report.md, .json, .html and .svg; default pawl-report-RUN.]:out:_files' \
+            '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
+            '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]'
+
+          ;;
+        support-bundle)
+          case ${words[CURRENT]} in
+            --out=*)
+              compset -P '--out='
+              _files
+              return
+              ;;
+            --config=*)
+              compset -P '--config='
+              _files
+              return
+              ;;
+          esac
+          _arguments \
+            '1:The ID of the run. Defaults to the newest run.' \
+            '*--out[The archive to write. Defaults to pawl-support-TIMESTAMP.tar.gz.]:out:_files' \
+            '--offline[Do not contact the cluster or its hosts.]' \
             '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
             '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \

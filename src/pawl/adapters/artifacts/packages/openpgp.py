@@ -9,6 +9,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from pawl.adapters.call_log import run_logged
+
 _MESSAGE = re.compile(
     r"-----BEGIN PGP SIGNED MESSAGE-----\n(?:Hash: [^\n]*\n)*\n"
     r"((?:(?!-----)[^\n]*\n)*)"
@@ -84,7 +86,7 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
     command += ["--output", str(output)] if signature is None else [str(scratch / "signature")]
     command += [str(scratch / "signed")]
     try:
-        done = subprocess.run(command, capture_output=True, check=False, timeout=SECONDS)
+        done = run_logged(command, capture_output=True, check=False, timeout=SECONDS)
     except subprocess.TimeoutExpired as error:
         raise NotSigned(f"gpgv gave no answer within {SECONDS:g} s") from error
     if not _is_valid(done.stdout.decode(errors="replace")) or not (signature or output.exists()):

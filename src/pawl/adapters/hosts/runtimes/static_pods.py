@@ -322,8 +322,7 @@ class StaticPods:
         await self._hosts.guarded(host, epoch, "place", component, path, which)
         if not await self._until(host, component, runs=True, seconds=START_SECONDS):
             raise StepFailed(
-                f"the kubelet on {host} has started no {component} {START_SECONDS:g} s after its "
-                "manifest was put there; see `journalctl -u kubelet` there"
+                f"the kubelet on {host} did not start {component} within {START_SECONDS:g} s."
             )
 
     async def _until(self, host: str, component: str, *, runs: bool, seconds: float) -> bool:

@@ -282,10 +282,7 @@ class Units:
             if time.monotonic() >= ordered + patience:
                 if state == "unknown":
                     raise Temporary(f"systemd on {host} does not say how {unit} is.", delay=2.0)
-                raise StepFailed(
-                    f"{unit} on {host} is {state} after its start was ordered; "
-                    f"see `journalctl -u {unit}` there"
-                )
+                raise StepFailed(f"{unit} on {host} is {state} after its start was ordered.")
             await asyncio.sleep(POLL_SECONDS)
 
     async def _active_state(self, host: str, unit: str) -> str:

@@ -22,6 +22,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from pawl.adapters.call_log import run_logged
 from pawl.compat.adapters.manifests.chart_cache import ChartCache, Rendered, key_of
 from pawl.compat.adapters.manifests.charts import PACKED, is_library
 from pawl.compat.adapters.manifests.trees import Unparsable
@@ -119,7 +120,7 @@ class Renderer:
         # As an absolute path: whoever names a directory `--post-renderer=sh` gives helm no order.
         argv = [program, "template", release, os.path.abspath(chart), *self._options]
         try:
-            done = subprocess.run(
+            done = run_logged(
                 argv,
                 capture_output=True,
                 timeout=SECONDS,

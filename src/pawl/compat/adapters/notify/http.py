@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 import httpx2
 import msgspec
 
+from pawl.adapters.call_log import logged
 from pawl.compat.adapters.notify.secrets import Secret
 from pawl.compat.ports.notifier import Undeliverable
 from pawl.model.endpoints import LOOPBACK
@@ -51,6 +52,10 @@ class WebhookNotifier:
         return {"schema": 1, **plain, "subject": notification.subject, "text": notification.text}
 
     async def send(self, notification: Notification) -> None:
+        with logged("http", f"POST to notifier {self._name}"):  # its URL is a secret
+            await self._post(notification)
+
+    async def _post(self, notification: Notification) -> None:
         content = msgspec.json.encode(self.body(notification))
         headers = {
             "Content-Type": "application/json",

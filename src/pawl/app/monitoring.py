@@ -1,0 +1,119 @@
+"""Keep a run observable: write its debug log, and report its current wait at short intervals."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
+from typing import TypeVar
+
+import anyio
+import msgspec
+
+from pawl import __version__
+from pawl.app.cluster import Cluster
+from pawl.app.progress import Progress, Result
+from pawl.engine.concurrent import beside
+from pawl.model.durations import duration
+from pawl.model.errors import Busy, PawlError
+from pawl.model.events import AnyEvent, Evidence
+from pawl.model.plan import Plan
+from pawl.model.redaction import redact_document
+from pawl.ports.clock import Clock
+from pawl.rules import run_view
+from pawl.rules.activity import current_activity
+
+T = TypeVar("T")
+HEARTBEAT_SECONDS = 2.0
+_STOPPED_EARLY = ("failed", "paused", "interrupted")
+_log = logging.getLogger("pawl.run")
+
+
+class _Monitor(Progress):
+    """Forwards progress, logs it, and tracks what the run is waiting for.
+
+    `phase` describes the work that happens outside of the plan's steps.
+    """
+
+    def __init__(self, progress: Progress, clock: Clock, phase: str) -> None:
+        self._progress, self._clock = progress, clock
+        self._view = run_view.RunView()
+        self._phase, self._phase_started = phase, clock.now()
+
+    def begins(self, plan: Plan, done: frozenset[str]) -> None:
+        self._view = run_view.RunView()
+        self._enter("reading the cluster state", self._clock.now())
+        self._progress.begins(plan, done)
+
+    def event(self, event: AnyEvent) -> None:
+        self._view = run_view.apply(self._view, event)
+        self._enter("reading the cluster state", event.at)
+        if _log.isEnabledFor(logging.INFO):
+            _log.info("%s", _describe(event))
+        self._progress.event(event)
+
+    def passing(self, step: str, why: str) -> None:
+        self._progress.passing(step, why)
+
+    def ends(self, result: Result | None) -> None:
+        self._view = run_view.RunView()
+        self._enter("running the final checks and stopping the prober", self._clock.now())
+        self._progress.ends(result)
+
+    def says(self, line: str) -> None:
+        _log.info("%s", line)
+        self._progress.says(line)
+
+    def _enter(self, phase: str, now: float) -> None:
+        self._phase, self._phase_started = phase, now
+
+    async def send_heartbeats(self) -> None:
+        while True:
+            await anyio.sleep(HEARTBEAT_SECONDS)
+            now = self._clock.now()
+            phase = f"{self._phase} ({duration(max(0.0, now - self._phase_started))})"
+            self._progress.heartbeat(now, current_activity(self._view, now) or phase)
+
+
+def _describe(event: AnyEvent) -> str:
+    """Return an event as JSON for the log, without the bulky data of evidence."""
+    fields = msgspec.to_builtins(event)
+    for name in ("at", "data") if isinstance(event, Evidence) else ("at",):
+        del fields[name]
+    return msgspec.json.encode(redact_document(fields)).decode()
+
+
+async def with_heartbeat(
+    cluster: Cluster, progress: Progress, phase: str, work: Callable[[Progress], Awaitable[T]]
+) -> T:
+    """Run `work` and send heartbeats until it ends. `phase` describes how the work begins."""
+    monitor = _Monitor(progress, cluster.clock, phase)
+    return await beside(monitor.send_heartbeats, lambda: work(monitor))
+
+
+async def monitored(
+    cluster: Cluster, run: str, progress: Progress, work: Callable[[Progress], Awaitable[Result]]
+) -> Result:
+    """Execute a run with a heartbeat and a debug log. Print the log's path if it stops early.
+
+    A log that cannot be opened does not prevent the run, which may be an urgent rollback.
+    """
+    with ExitStack() as stack:
+        try:
+            path = stack.enter_context(cluster.debug_log(run))
+        except OSError as error:
+            path = None
+            progress.says(f"warning: cannot write the debug log: {error}")
+        _log.info("pawl %s, cluster %s, run %s", __version__, cluster.config.cluster, run)
+        stopped_early = True
+        try:
+            result = await with_heartbeat(cluster, progress, "preparing the run", work)
+            stopped_early = result.ended is None or result.ended.outcome in _STOPPED_EARLY
+            return result
+        except Exception as error:
+            stopped_early = not isinstance(error, Busy)
+            _log.info("the run stopped: %s", error, exc_info=not isinstance(error, PawlError))
+            raise
+        finally:
+            if path is not None and stopped_early:
+                progress.says(f"debug log: {path}")

@@ -1,0 +1,166 @@
+"""Collect redacted diagnostics about a cluster and one run, even if the cluster is down."""
+
+from __future__ import annotations
+
+import io
+import platform
+import tarfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.parse import quote
+
+import anyio
+import msgspec
+
+from pawl import __version__
+from pawl.app.cluster import Cluster
+from pawl.app.output.logs import DIRECTORY, log_path
+from pawl.app.report import report_on
+from pawl.app.selection import latest
+from pawl.engine.concurrent import gather
+from pawl.engine.run_journal import view_of
+from pawl.model.events import AnyEvent, Evidence
+from pawl.model.facts.cluster import ClusterState
+from pawl.model.redaction import redact, redact_document
+from pawl.model.settings.layout import COMPONENTS
+from pawl.model.text import line, plain
+from pawl.report import markdown
+
+DEADLINE_SECONDS = 60.0
+"""Deadline for reading the cluster state, and for reading the logs of each host."""
+MAX_HOSTS = 20
+RECENT_LOGS = 3
+"""The newest debug logs are always included. They may belong to a rollback or a refused run."""
+
+
+class Bundle:
+    """The files of a support bundle, and one message for each part that could not be collected."""
+
+    def __init__(self) -> None:
+        self.files: dict[str, str] = {}
+        self.errors: list[str] = []
+
+    def add_text(self, name: str, text: str) -> None:
+        self.files[name] = plain(redact(text))
+
+    def add_json(self, name: str, value: object) -> None:
+        self.files[name] = msgspec.json.format(_redacted_json(value)) + "\n"
+
+    @contextmanager
+    def optional(self, part: str) -> Iterator[None]:
+        """Record any error in the block and continue, because the bundle may be about a bug."""
+        try:
+            yield
+        except Exception as error:
+            self.errors.append(line(redact(f"{part}: {str(error) or type(error).__name__}")))
+
+    def archive(self, now: float) -> bytes:
+        """Return the bundle as a gzip-compressed tar archive with the timestamp `now`."""
+        files = {**self.files, "errors.txt": "".join(f"{error}\n" for error in self.errors)}
+        buffer = io.BytesIO()
+        with tarfile.open(fileobj=buffer, mode="w:gz") as tar:
+            for name, text in sorted(files.items()):
+                data, info = text.encode(), tarfile.TarInfo(f"pawl-support/{name}")
+                info.size, info.mode, info.mtime = len(data), 0o600, int(now)
+                tar.addfile(info, io.BytesIO(data))
+        return buffer.getvalue()
+
+
+def _redacted_json(value: object) -> str:
+    return msgspec.json.encode(redact_document(msgspec.to_builtins(value))).decode()
+
+
+async def collect(cluster: Cluster, run: str = "", *, offline: bool = False) -> Bundle:
+    """Collect a support bundle. Snapshots, keys and kubeconfig files are never included.
+
+    Args:
+        cluster: The cluster to describe.
+        run: The ID of a run. Defaults to the newest run.
+        offline: Whether to skip the cluster state and the component logs.
+    """
+    bundle = Bundle()
+    versions = f"pawl {__version__}\nPython {platform.python_version()}\n{platform.platform()}\n"
+    bundle.add_text("version.txt", versions)
+    bundle.add_json("config.json", cluster.config)
+    with bundle.optional("journal"):
+        if run or cluster.journal.runs():
+            run = latest(cluster.journal, run)
+            _add_run(bundle, cluster, run)
+        elif plans := cluster.journal.plans():
+            bundle.add_json("plan.json", cluster.journal.plan(plans[0], past=True))
+    with bundle.optional("debug logs"):
+        _add_debug_logs(bundle, Path(cluster.config.state), run)
+    if not offline:
+        await _add_live_data(bundle, cluster)
+    return bundle
+
+
+def _add_run(bundle: Bundle, cluster: Cluster, run: str) -> None:
+    events = cluster.journal.events(run)
+    bundle.files["events.jsonl"] = "".join(f"{_redacted_json(_expand(e))}\n" for e in events)
+    with bundle.optional("plan"):
+        digest = view_of(cluster.journal, run).plan
+        bundle.add_json("plan.json", cluster.journal.plan(digest, past=True))
+    with bundle.optional("report"):
+        # Markdown escapes would hide secrets from the patterns, so redact before rendering.
+        report = report_on(cluster, run)
+        redacted = msgspec.convert(redact_document(msgspec.to_builtins(report)), type(report))
+        bundle.files["report.md"] = markdown.render(redacted)
+
+
+def _expand(event: AnyEvent) -> object:
+    """Decode the JSON text within an evidence event, so that its fields can be redacted."""
+    if not isinstance(event, Evidence):
+        return event
+    try:
+        return {**msgspec.to_builtins(event), "data": msgspec.json.decode(event.data)}
+    except msgspec.DecodeError:
+        return event
+
+
+def _add_debug_logs(bundle: Bundle, state: Path, run: str) -> None:
+    """Add debug logs and their rotated files, which were redacted when they were written."""
+    files = [p for p in (state / DIRECTORY).glob("*.log*") if p.is_file() and not p.is_symlink()]
+    logs = sorted((p for p in files if p.suffix == ".log"), key=lambda p: p.stat().st_mtime)
+    names = tuple(p.name for p in (*logs[-RECENT_LOGS:], log_path(state, run)))
+    for path in files:
+        if path.name.startswith(names):
+            bundle.files[f"logs/{path.name}"] = path.read_text("utf-8", errors="replace")
+
+
+async def _add_live_data(bundle: Bundle, cluster: Cluster) -> None:
+    state: ClusterState | None = None
+    with bundle.optional("status"), anyio.fail_after(DEADLINE_SECONDS):
+        state = await cluster.observer.observe()
+        bundle.add_json("status.json", state)
+    components = _components_by_host(cluster, state)
+
+    async def add_logs(host: str) -> None:
+        with bundle.optional(f"logs of {host}"), anyio.fail_after(DEADLINE_SECONDS):
+            for component in components[host]:
+                if text := await cluster.hosts.component_log(host, component):
+                    bundle.add_text(f"hosts/{quote(host, safe='')}.{component}.log", text)
+
+    await gather(add_logs, list(components)[:MAX_HOSTS])
+    if len(components) > MAX_HOSTS:
+        bundle.errors.append(f"component logs: limited to {MAX_HOSTS} of {len(components)} hosts")
+
+
+def _components_by_host(cluster: Cluster, state: ClusterState | None) -> dict[str, list[str]]:
+    """Return the components of each host: unhealthy hosts first, healthy workers last."""
+    if state is None:
+        return {host.name: list(COMPONENTS) for host in cluster.config.hosts}
+    not_ready = {node.host for node in state.nodes if not node.ready}
+    hosts = sorted(
+        state.hosts,
+        key=lambda host: (
+            not host.reachable,
+            host.name not in not_ready and all(it.state in ("up", "") for it in host.installed),
+            "worker" in host.roles,
+        ),
+    )
+    return {
+        host.name: [name for name in COMPONENTS if host.of(name).state or not host.reachable]
+        for host in hosts
+    }

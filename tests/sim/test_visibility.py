@@ -1,0 +1,202 @@
+"""A run reports what it waits for, explains failed starts, and leaves logs for a support bundle."""
+
+from __future__ import annotations
+
+import io
+import json
+import tarfile
+from contextlib import AbstractContextManager, redirect_stderr, redirect_stdout
+from itertools import pairwise
+from pathlib import Path
+
+import anyio
+import pytest
+from harness import planned, virtual
+from msgspec.structs import replace
+
+from pawl.app.output.logs import log_to_file
+from pawl.app.progress import Result
+from pawl.app.run import abort, run
+from pawl.app.support_bundle import collect
+from pawl.cli.live import PlainLines
+from pawl.cli.screen import RunScreen
+from pawl.engine.run_journal import view_of
+from pawl.model.errors import StepFailed
+from pawl.model.events import EffectIntended, Evidence, Waiting
+from pawl.model.events import StepFailed as StepFailedEvent
+from pawl.model.plan import Target
+from pawl.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.rules.activity import current_activity
+from pawl.rules.run_view import fold
+from pawl.simulator.cluster import SimCluster, SimSession
+from pawl.simulator.hosts import SimRuntime
+
+ETCD = Target(etcd="3.6.14")
+POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
+START_TIMEOUT = 90.0
+SECRET = "s3cr3tvalue"
+
+
+class Output(io.StringIO):
+    """Records the virtual time of each write."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.times = [anyio.current_time()]
+
+    def write(self, text: str) -> int:
+        self.times.append(anyio.current_time())
+        return super().write(text)
+
+
+class SlowPods(SimRuntime):
+    """Like a real host, waits silently for a static pod that does not start."""
+
+    async def start(self, host: str, component: str, epoch: int) -> None:
+        units = self._process.world.hosts[host].units
+        if component == "kubelet" or units["kubelet"].up:
+            await super().start(host, component, epoch)
+        if component != "kubelet" and not units[component].up:
+            await anyio.sleep(START_TIMEOUT)
+            raise StepFailed(f"the kubelet on {host} did not start {component}.")
+
+
+class LoggingSession(SimSession):
+    def debug_log(self, run: str) -> AbstractContextManager[Path]:
+        return log_to_file(Path(self.config.state), run)
+
+
+def session_in(cluster: SimCluster, state: Path) -> SimSession:
+    config = replace(cluster.config, state=str(state))
+    return LoggingSession(cluster.world, config, cluster.journal, cluster.lock, "pawl")
+
+
+async def shown(
+    cluster: SimCluster, session: SimSession, target: Target, output: str = "lines"
+) -> tuple[Result, Output, Output]:
+    out, err = Output(), Output()
+    with redirect_stdout(out), redirect_stderr(err):
+        result = await run(session, planned(cluster, target), progress=RunScreen(output))
+    return result, out, err
+
+
+@pytest.mark.parametrize("output", ["lines", "json"])
+@virtual
+async def test_run_is_never_silent_for_more_than_15_seconds(output: str) -> None:
+    cluster = SimCluster(policy=POLICY, workers=1)
+    cluster.world.never_ready.add(("etcd", "3.6.14"))
+    _, out, err = await shown(cluster, cluster.session(), ETCD, output)
+    times = sorted([*out.times, *err.times, anyio.current_time()])
+    assert times[-1] - times[0] > 60
+    assert max(later - earlier for earlier, later in pairwise(times)) <= 15
+    heartbeats = [
+        line for line in (out.getvalue() + err.getvalue()).splitlines() if "still running" in line
+    ]
+    assert any("does not answer yet (connection refused) (5" in line for line in heartbeats)
+    if output == "json":
+        assert all(json.loads(line)["event"] for line in out.getvalue().splitlines())
+
+
+@pytest.mark.parametrize(
+    ("component", "versions"),
+    [("kubelet", ["1.37.0"]), ("kubelet", ["1.37.0", "1.36.0"]), ("kube-apiserver", ["1.37.0"])],
+)
+@virtual
+async def test_crash_loop_is_reported_early_with_its_log(
+    component: str, versions: list[str]
+) -> None:
+    cluster = SimCluster(policy=POLICY, workers=1, kubeadm=True, etcd_version="3.6.14")
+    cluster.world.crashing |= {(component, version) for version in versions}
+    session = cluster.session()
+    session.runtime = SlowPods(session.process, session.hosts, packages=True)
+    result, out, _ = await shown(cluster, session, Target(kubernetes="1.37.0"))
+    excerpt = f'  | "command failed" err="simulated crash of {component} 1.37.0"'
+    events = cluster.journal.events(result.run)
+    (failed,) = (e for e in events if isinstance(e, StepFailedEvent))
+    (notice,) = (e for e in events if isinstance(e, Waiting) and excerpt in e.why)
+    before = events[: events.index(notice)]
+    started = [e for e in before if isinstance(e, EffectIntended) and e.effect == "start"][-1]
+    assert notice.at - started.at < 15
+    assert excerpt in failed.why
+    assert result.ended
+    message = result.ended.why
+    assert (message.count(excerpt), message.count("pawl resume")) == (1, 1)
+    assert len(message.splitlines()) <= 6
+    assert message.splitlines()[-1].startswith(f"Next: fix the {component} error on cp-")
+    assert out.getvalue().count(excerpt) == 2  # before the rollback, and in the final message
+
+
+@virtual
+async def test_journal_shows_the_current_wait_or_change() -> None:
+    cluster = SimCluster(policy=POLICY, workers=1)
+    cluster.world.never_ready.add(("etcd", "3.6.14"))
+    result = await run(cluster.session(), planned(cluster, ETCD))
+    events = cluster.journal.events(result.run)
+    activities = [current_activity(fold(events[: i + 1]), e.at + 70) for i, e in enumerate(events)]
+    text = "\n".join(filter(None, activities))
+    assert "/etcd (1 min 10 s)" in text
+    assert "does not answer yet (connection refused) (1 min 10 s)" in text
+    assert current_activity(view_of(cluster.journal, result.run), 0.0) is None
+
+
+@virtual
+async def test_drain_progress_is_printed_at_most_every_10_seconds() -> None:
+    out = io.StringIO()
+    lines = PlainLines(planned(SimCluster(), ETCD), set(), out)
+    for i in range(50):
+        why = f"{60 - i} pods are left on worker-1; shop/web-{'x' * i} is terminating"
+        lines.event(Waiting(at=i / 2, run="run", step="drain", why=why))
+    lines.event(Waiting(at=25.0, run="run", step="drain", why="node worker-1 is not Ready."))
+    assert len(out.getvalue().splitlines()) == 4
+
+
+@virtual
+async def test_failed_run_prints_its_debug_log_and_abort_appends_to_it(tmp_path: Path) -> None:
+    cluster = SimCluster(policy=POLICY, workers=1)
+    cluster.world.crashing.add(("etcd", "3.6.14"))
+    session = session_in(cluster, tmp_path)
+    result, _, err = await shown(cluster, session, ETCD)
+    path = tmp_path / "logs" / f"{result.run}.log"
+    assert err.getvalue().endswith(f"debug log: {path}\n")
+    await abort(session, by="ana")
+    assert 0 < path.read_text().index("simulated crash") < path.read_text().index('"aborted"')
+
+
+@virtual
+async def test_run_continues_when_its_debug_log_cannot_be_written(tmp_path: Path) -> None:
+    cluster = SimCluster(policy=POLICY, workers=1)
+    (tmp_path / "logs").touch()
+    result, _, err = await shown(cluster, session_in(cluster, tmp_path), ETCD)
+    assert result.done
+    assert "cannot write the debug log" in err.getvalue()
+
+
+@virtual
+async def test_support_bundle_has_diagnostics_and_no_secrets(tmp_path: Path) -> None:
+    cluster = SimCluster(policy=POLICY, workers=1)
+    cluster.world.crashing.add(("etcd", "3.6.14"))
+    session = session_in(cluster, tmp_path)
+    result = await run(session, planned(cluster, ETCD))
+    at, name = session.clock.now(), result.run
+    cluster.journal.append(Evidence(at=at, run=name, name="x", data=f'["--token","{SECRET}"]'))
+    step = planned(cluster, ETCD).steps[0].id
+    cluster.journal.append(Waiting(at=at, run=name, step=step, why=f"_password_={SECRET}"))
+    cluster.world.hosts["cp-1"].flags["kube-apiserver"] = (f"--oidc-client-secret={SECRET}",)
+    cluster.world.hosts["worker-1"].up = False
+    (tmp_path / "snapshot.db").write_text(SECRET)
+    (tmp_path / "logs" / "link.log").symlink_to(tmp_path / "snapshot.db")
+
+    bundle = await collect(session)
+
+    with tarfile.open(fileobj=io.BytesIO(bundle.archive(at))) as tar:
+        tar.extractall(tmp_path / "out", filter="data")
+    root = tmp_path / "out" / "pawl-support"
+    files = {str(p.relative_to(root)): p.read_text() for p in root.rglob("*") if p.is_file()}
+    assert {n for n in files if not n.startswith("hosts/")} == {
+        "version.txt", "config.json", "plan.json", "events.jsonl", "report.md", "status.json",
+        f"logs/{name}.log", "errors.txt",
+    }  # fmt: skip
+    assert "starting etcd" in files["hosts/etcd-1.etcd.log"]
+    assert "--oidc-client-secret=[redacted]" in files["status.json"]
+    assert files["errors.txt"].startswith("logs of worker-1: ")
+    assert [n for n, text in files.items() if SECRET in text] == []
