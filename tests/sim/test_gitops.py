@@ -146,7 +146,7 @@ async def test_dev_rolls_prod_follows_and_a_revert_says_what_it_can(repo: Repo) 
     assert offered.branch == "promote/prod-etcd-3.6.14"
     assert json.loads(repo.file("prod").read_text()) == {"lab": "prod", **OLD}, "untouched"
     shown = repo.git("show", offered.branch)
-    assert "The upgrade landed." in shown
+    assert "The upgrade completed without incidents." in shown
     assert '+  "etcd": "3.6.14"' in shown
     assert repo.git("diff", "--name-only", "main", offered.branch).split() == [
         "prod/versions.auto.tfvars.json"
@@ -171,7 +171,7 @@ class Felt:
 
     def records(self, start: float, end: float) -> list[evidence.AnyRecord]:
         ticks = [evidence.Tick(at=end - 2 + n, control_ms=1, loop_ms=1, cpu=0) for n in range(3)]
-        slow = evidence.Request(at=end - 1, lane="api new", op="get", ms=900, status=200)
+        slow = evidence.Request(at=end - 1, lane="api new", op="get", ms=1900, status=200)
         wrote = evidence.EtcdWrite(at=end - 1, writer=1, seq=1, ms=2, revision=7, endpoint="etcd-1")
         read = evidence.ReadBack(
             at=end, endpoint="etcd-1", revision=7, acked=1, lost=self.lost, wrong=0
@@ -183,9 +183,11 @@ class Felt:
 async def test_a_missed_target_is_promoted_when_a_person_accepts_it_by_name(repo: Repo) -> None:
     session, git, _ = await landed(repo)
     session.prober = Felt()  # type: ignore[assignment]
-    slow = "API through the balancer, new connections: slowest request"
+    slow = "API through the balancer, new connections: latency"
     to = repo.config("prod")
-    with pytest.raises(Refused, match=f"took 900 ms .target: ≤ 100 ms.*--accept '{slow}=WHY'"):
+    with pytest.raises(
+        Refused, match=f"was 1,900 ms.*target: p99 ≤ 1,000 ms.*--accept '{slow}=WHY'"
+    ):
         promote(session, git, "dev", to, "prod", {})
     with pytest.raises(Refused, match="--accept 'slow': no figure of that name has missed"):
         promote(session, git, "dev", to, "prod", {slow: "old disks", "slow": "old disks"})
@@ -240,7 +242,7 @@ async def test_what_speaks_against_a_version_holds_it_after_another_run_too(repo
             return super().records(start, end) if end <= rolled else []
 
     session.prober = FeltThen(lost=1)  # type: ignore[assignment]
-    slow = {"API through the balancer, new connections: slowest request": "old disks"}
+    slow = {"API through the balancer, new connections: latency": "old disks"}
     with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*Nobody can accept"):
         promote(session, git, "dev", repo.config("prod"), "prod", slow)
     session.prober = FeltThen()  # type: ignore[assignment]

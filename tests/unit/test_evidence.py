@@ -171,7 +171,7 @@ def test_a_lane_that_ended_early_is_no_proof() -> None:
     told = {f.name: f for f in _figures(records, 100.0, 300.0)}
     assert told["API through the balancer, new connections: requests failed"].ok
     kept = told["API through the balancer, kept connections: requests failed"]
-    assert (kept.ok, kept.value) == (None, "0 of 51 (0 s), but nothing was sent for 150 s")
+    assert (kept.ok, kept.value) == (None, "0 of 51; 0 retried, but nothing was sent for 150 s")
     assert told["etcd writes failed by their deadline"].ok is None
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from xml.etree import ElementTree
 
 import msgspec
+import pytest
 
 from pawl.measure.reading import Judgement
 from pawl.model import events as e
@@ -118,9 +119,9 @@ def _measured(before: float, during: float, *, lead: float = 60.0) -> model.Repo
 
 
 def test_what_was_slow_before_is_not_the_upgrade_s_fault() -> None:
-    report = _measured(before=300.0, during=350.0)
-    slowest = [f for f in report.figures if f.name.endswith("slowest request")]
-    assert [(f.ok, f.target) for f in slowest] == [(True, "≤ 100 ms more than before (300 ms)")] * 2
+    report = _measured(before=1500.0, during=1550.0)
+    latency = [f for f in report.figures if f.name.endswith("latency")]
+    assert [(f.ok, f.target) for f in latency] == [(True, "p99 ≤ 2,500 ms, ≤ 5 over 3.5 s")] * 2
     assert not report.verdict.broken
 
 
@@ -155,12 +156,54 @@ def test_a_gate_that_failed_is_no_proof_that_users_noticed_nothing() -> None:
     assert "noticed nothing" not in report.verdict.sentence
 
 
-def test_what_users_felt_is_what_the_upgrade_added() -> None:
-    report = _measured(before=20.0, during=350.0)
-    assert "took 350 ms, 330 ms more than before the run (20 ms)" in report.verdict.sentence
+def latency_ok(*slow: float, baseline_outlier: float = 20.0, requests: int = 2000) -> bool | None:
+    """Return the latency verdict for a run in which only the `slow` requests exceeded 20 ms."""
+    times = [*slow, *[20.0] * (requests - len(slow))]
+    before = [baseline_outlier, *[20.0] * 99]
+    records: list[ev.AnyRecord] = [
+        ev.Tick(at=float(second), control_ms=1, loop_ms=1, cpu=0) for second in range(80, 116)
+    ]
+    for start, durations in ((90.0, before), (112.0, times)):
+        records += [
+            ev.Request(at=start + n / 10_000, lane="api new", op="get", ms=ms, status=200)
+            for n, ms in enumerate(durations)
+        ]
+    report = model.build(PLAN, run(), measure(records, 112.0, 115.0, quiet=model.quiet(run())))
+    return next(f.ok for f in report.figures if f.name.endswith("new connections: latency"))
 
 
-def test_requests_that_failed_are_listed_and_lend_their_slowness_to_no_other() -> None:
+@pytest.mark.parametrize("baseline_outlier", [20.0, 835.0, 9000.0])
+def test_latency_verdict_does_not_depend_on_a_single_request(baseline_outlier: float) -> None:
+    assert latency_ok(968.0, 1026.0, 2500.0, baseline_outlier=baseline_outlier) is True
+    assert latency_ok(*[1500.0] * 30, baseline_outlier=baseline_outlier) is False
+
+
+def test_stall_is_detected_even_if_it_does_not_affect_the_percentile() -> None:
+    assert latency_ok(*[3000.0] * 5) is True
+    assert latency_ok(*[3000.0] * 6) is False
+
+
+@pytest.mark.parametrize(("gap", "ok"), [(0.7, True), (2.5, False)])
+def test_etcd_write_stall_is_a_gap_longer_than_two_election_timeouts(gap: float, ok: bool) -> None:
+    records: list[ev.AnyRecord] = [
+        ev.Tick(at=100.0 + i, control_ms=1, loop_ms=1, cpu=0) for i in range(16)
+    ]
+    records += [
+        ev.EtcdWrite(at=at, writer=0, seq=n, ms=2.0, revision=7 + n, endpoint="a")
+        for n, at in enumerate((110.0, 110.1, 110.1 + gap))
+    ]
+    report = model.build(PLAN, run(), measure(records, 100.0, 115.0))
+    assert next(f.ok for f in report.figures if f.name == "etcd write stalls") is ok
+
+
+def test_retried_requests_are_shown_next_to_failed_ones() -> None:
+    plain = ev.Request(at=112.0, lane="api new", op="get", ms=5.0, status=200)
+    retried = msgspec.structs.replace(plain, tries=2, rules=("retry-after", "goaway"))
+    report = model.build(PLAN, run(), measure([plain, retried], 100.0, 115.0))
+    assert "| 0 of 2; 1 retried |" in markdown.render(report)
+
+
+def test_failed_requests_are_listed_with_the_delay_of_the_prober() -> None:
     """The prober was busy while they were refused in a moment, and not during the slowest one."""
     records: list[ev.AnyRecord] = [
         ev.Tick(at=100.0 + i, control_ms=5 if i < 5 else 1, loop_ms=1, cpu=0) for i in range(16)
@@ -171,12 +214,12 @@ def test_requests_that_failed_are_listed_and_lend_their_slowness_to_no_other() -
     records.append(ev.Request(at=112.0, lane="api new", op="list", ms=600.0, status=200))
     text = markdown.render(model.build(PLAN, run(), measure(records, 100.0, 115.0)))
     assert "| 00:01:41 | api new | get | 1.0 ms | refused | 5.0 ms |" in text
-    assert "the slowest request took 600 ms." in text
+    assert "| 600.0 ms | 600.0 ms | none |" in text
 
 
 def test_without_a_time_before_the_limit_is_counted_from_nothing() -> None:
-    report = _measured(before=300.0, during=350.0, lead=2.0)
-    assert "the slowest request took 350 ms;" in report.verdict.sentence
+    report = _measured(before=1500.0, during=1550.0, lead=2.0)
+    assert "the 99th percentile was 1,550 ms" in report.verdict.sentence
 
 
 def test_an_earlier_run_is_no_measure_of_a_quiet_cluster() -> None:

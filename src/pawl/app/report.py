@@ -104,9 +104,9 @@ def report_on(cluster: Cluster, run: str = "") -> Report:
         if e.run == chosen or (isinstance(e, Approved) and e.digest == plan.digest)
     ]
     if cluster.prober is None:
-        return build(plan, everything, None)
+        return build(plan, everything, None, cluster.config.layout)
     start, end = window(everything, started.at)
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
     before = quiet(events, max(earlier, default=0.0))
     records = cluster.prober.records(min(start, before.start), end)
-    return build(plan, everything, measure(records, start, end, before))
+    return build(plan, everything, measure(records, start, end, before), cluster.config.layout)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import anyio
 
+from pawl.engine.host_outages import HostOutages
 from pawl.engine.live import Live
 from pawl.engine.readings import Readings
 from pawl.model.actions import ReplaceEtcdMachine, RetireControlPlane, RetireNode
@@ -29,12 +30,13 @@ and whoever waits for the reading waits until that is known."""
 class ClusterView:
     """The last reading of one run; `live` are the steps that it works on."""
 
-    def __init__(self, observer: Observer, live: Live) -> None:
+    def __init__(self, observer: Observer, live: Live, outages: HostOutages) -> None:
         self._observer, self._live = observer, live
         self._full_at = self._read_at = float("-inf")
         self._touched: set[str] = set()
         self._state: ClusterState | None = None
         self.readings = Readings()
+        self.outages = outages
 
     @property
     def state(self) -> ClusterState:
@@ -57,6 +59,7 @@ class ClusterView:
         state = await self._observer.observe(known)
         self._full_at = anyio.current_time()
         self._touched.clear()
+        self.outages.observe(state)
         return self._keep(state)
 
     async def read(self, state: ClusterState, *, for_cluster: bool = False) -> ClusterState:
@@ -73,7 +76,9 @@ class ClusterView:
         hosts = self._live.hosts()
         touched, self._touched = self._touched | hosts, hosts
         self._live.over = anyio.Event()
-        return self._keep(await self._observer.refresh(state, *sorted(touched)))
+        state = await self._observer.refresh(state, *sorted(touched))
+        self.outages.observe(state, touched)
+        return self._keep(state)
 
     def _keep(self, state: ClusterState) -> ClusterState:
         self._read_at = anyio.current_time()

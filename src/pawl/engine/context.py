@@ -63,7 +63,7 @@ class Context:
         self.step, self.state = step, state
         self.drains = drains
         self._effects, self._record = run.effects, run.record
-        self._readings = run.cluster.readings
+        self._readings, self._outages = run.cluster.readings, run.cluster.outages
         self._stopping = stopping
         self.gates = gates
         """Why the gates hold what was watched until then (a time of `now`), "" when they do not."""
@@ -98,11 +98,13 @@ class Context:
         """Read `parts` and these hosts again; the rest stays as it was read before."""
         self.state = await self.tools.observer.refresh(self.state, *hosts, parts=parts)
         self._readings.note(self.now(), parts, self.state)
+        self._outages.observe(self.state, hosts)
         return self.state
 
     async def look_everywhere(self) -> ClusterState:
         self.state = await self.tools.observer.observe(self.state)
         self._readings.note(self.now(), EVERYTHING, self.state)
+        self._outages.observe(self.state)
         return self.state
 
     async def workloads(self) -> Workloads:

@@ -25,6 +25,7 @@ from pawl.engine.concurrent import innermost
 from pawl.engine.effects import EffectHook, Effects, NoHook
 from pawl.engine.ending import Ending
 from pawl.engine.guard import Guard
+from pawl.engine.host_outages import HostOutages
 from pawl.engine.leftovers import Leftovers
 from pawl.engine.live import Live
 from pawl.engine.one_run import OneRun
@@ -91,7 +92,7 @@ class Runner:
         )
         self._leftovers = Leftovers(self._guard, plan, tools.config.load_balancer)
         self._live = Live()
-        self._cluster = ClusterView(tools.observer, self._live)
+        self._cluster = ClusterView(tools.observer, self._live, HostOutages(self._record))
         self._run = OneRun(
             plan=plan,
             tools=tools,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable
-from typing import TypeVar
+from typing import ClassVar, TypeVar
 
 import msgspec
 
@@ -113,6 +113,32 @@ class Evidence(Event, frozen=True, kw_only=True, tag="evidence"):
 
     name: str
     data: str
+
+
+class HostStatus(msgspec.Struct, frozen=True):
+    """Evidence that a host became unreachable, became reachable again, or has a new boot ID."""
+
+    EVIDENCE: ClassVar[str] = "host-status"
+
+    host: str
+    reachable: bool
+    rebooted: bool = False
+
+
+class Rollback(msgspec.Struct, frozen=True, kw_only=True):
+    """Evidence that a step rolled a component back automatically.
+
+    `started` is a Unix time. `error` is empty if the component became healthy on `version`.
+    """
+
+    EVIDENCE: ClassVar[str] = "automatic-rollback"
+
+    step: str
+    host: str
+    component: str
+    version: str
+    started: float
+    error: str = ""
 
 
 class GatesWatched(Event, frozen=True, kw_only=True, tag="gates-watched"):

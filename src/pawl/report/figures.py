@@ -1,9 +1,8 @@
-"""The figures that a run is judged by, with their targets: the rows of the report's first table.
+"""The figures by which a run is evaluated, with their targets.
 
-Sources of the targets: etcd's figures were measured over 171 rolls of three members under 150
-writes a second (docs/report.md), those of the API behind a drained HAProxy. How slow something may
-be is counted from what it was before the run changed anything: a busy cluster is not the upgrade's
-fault. A figure without data has `ok=None` and says "not measured".
+Latency is evaluated by a percentile and by a count of slow requests, never by a single maximum. The
+limits are added to the latency before the run, so that a busy cluster is not blamed on the upgrade.
+A figure without data has `ok=None` and the value "not measured".
 """
 
 from __future__ import annotations
@@ -15,14 +14,19 @@ from msgspec.structs import replace
 
 from pawl.model.durations import duration
 from pawl.model.plural import counted
-from pawl.report.lanes import Lane
+from pawl.report.lanes import SLOW_MS, Lane
 from pawl.report.measured import EtcdFigures, Measured, WatchFigures
 
-WORST_GAP_MS = 150.0
-SLOWEST_MS = 100.0
-CONTROL_NOISE = 0.5
-"""A slow request is blamed on the prober's machine when its control lane, in the same seconds, was
-slow for at least this share of it."""
+P99_MS = 1000.0
+"""The Kubernetes API call latency SLO for single objects (kubernetes/community,
+sig-scalability/slos/api_call_latency.md)."""
+SLOW_REQUESTS = 5
+"""Requests per lane that may exceed `SLOW_MS`. This is half a second of traffic at the default
+rate, so a stall is detected even if the run is too long for it to affect the 99th percentile."""
+WRITE_STALL_MS = 2000.0
+"""Twice etcd's default election timeout: longer than a leader change should take."""
+LONG_OUTAGE = 60.0
+"""Seconds from which the downtime of an etcd member is shown next to the number of members down."""
 SEVERAL = 5
 """Failed requests before the run from which a lane counts as one that fails by itself."""
 LOST, DIFFERS = "acknowledged etcd writes lost", "etcd member ids and HashKV"
@@ -61,7 +65,7 @@ def figures_of(measured: Measured | None, *, ledger_open: int | None) -> tuple[F
     for name, label in (("api new", "new connections"), ("api reused", "kept connections")):
         lane = lanes.pop(name, Lane(name=name))
         label = f"API through the balancer, {label}"
-        found += [_failed(lane, label), _slowest_request(lane, label)]
+        found += [_failed(lane, label), _latency(lane, label)]
     found.append(_watch((measured and measured.watch) or WatchFigures()))
     found += [_failed(lane, name) for name, lane in sorted(lanes.items())]
     if ledger_open is not None:
@@ -104,18 +108,16 @@ def _etcd(etcd: EtcdFigures) -> Iterator[Figure]:
     name = "etcd writes failed by their deadline"
     ok = etcd.failed == 0 if wrote else None
     yield _whole(_figure(name, str(etcd.failed), "0", ok, f"{etcd.failed} {name}"), etcd.unasked)
-    yield _slowest(
-        "etcd write gap, worst",
-        etcd.worst_gap_ms,
-        etcd.gap_before_ms,
-        WORST_GAP_MS,
-        "the longest time without any acknowledged etcd write was",
-    )
+    yield _write_stalls(etcd)
     changes = etcd.leader_changes
     said = f"etcd's leader changed {'once' if changes == 1 else f'{changes} times'}"
     yield _at_most_one("etcd leader changes", changes, said)
     said = f"at most {counted(etcd.most_down or 0, 'etcd member', 'were')} down at once"
-    yield _at_most_one("etcd members down at once", etcd.most_down, said)
+    down = _at_most_one("etcd members down at once", etcd.most_down, said)
+    longest = max((outage.seconds for outage in etcd.down), default=0.0)
+    if longest >= LONG_OUTAGE:
+        down = replace(down, value=f"{down.value}, for up to {duration(longest)}")
+    yield down
     known = etcd.ids_unchanged is not None and etcd.hashes_equal is not None
     same = bool(etcd.ids_unchanged and etcd.hashes_equal)
     yield _figure(
@@ -146,9 +148,10 @@ def _failed(lane: Lane, label: str) -> Figure:
         was = f"before the run {b.failed} of {b.requests:,}"
         said = f"{label}: {value} requests failed, {was}"
         return Figure(name=name, value=f"{value}, {was}", target="0", ok=None, said=said)
+    during = f" during {lane.lost_seconds} s" if lane.failed else ""
     made = _figure(
         name,
-        f"{value} ({lane.lost_seconds} s)",
+        f"{value}{during}; {lane.retried:,} retried",
         "0",
         lane.failed == 0 if lane.requests else None,
         f"{label}: {value} requests failed",
@@ -165,42 +168,32 @@ def _whole(figure: Figure, unasked: float) -> Figure:
     return replace(figure, ok=None, value=figure.value + more, said=figure.said + more)
 
 
-def _slowest_request(lane: Lane, label: str) -> Figure:
-    before = lane.before.worst_ms if lane.before else None
-    said = f"{label}: the slowest request took"
-    name = f"{label}: slowest request"
-    return _slowest(name, lane.worst_ms, before, SLOWEST_MS, said, _excuse(lane))
-
-
-def _slowest(
-    name: str,
-    worst: float | None,
-    before: float | None,
-    limit: float,
-    said: str,
-    excuse: str = "",
-) -> Figure:
-    """Return a figure in milliseconds, judged by what the run has added to the time before it."""
-    target, added = f"≤ {limit:.0f} ms", ""
-    if before is not None:
-        target += f" more than before ({before:,.0f} ms)"
-    if worst is None:
-        return _figure(name, "", target, None, "")
-    more = worst - (before or 0.0)
-    if before is not None:
-        added = f", {more:,.0f} ms more than before the run ({before:,.0f} ms)"
-        added = added if more >= 1 else ", no more than before the run"
-    value = f"{worst:,.0f} ms"
-    return _figure(
-        name, f"{value}{excuse}", target, more <= limit, f"{said} {value}{added}{excuse}"
+def _latency(lane: Lane, label: str) -> Figure:
+    """Evaluate the 99th percentile and the number of slow requests against the baseline."""
+    baseline = (lane.before and lane.before.p90_ms) or 0.0
+    limit, threshold = P99_MS + baseline, f"{(SLOW_MS + baseline) / 1000:.1f} s"
+    target = f"p99 ≤ {limit:,.0f} ms, ≤ {SLOW_REQUESTS} over {threshold}"
+    p99 = lane.p99_ms or 0.0
+    value = f"p99 {p99:,.0f} ms, {lane.over_threshold:,} over {threshold}"
+    ok = p99 <= limit and lane.over_threshold <= SLOW_REQUESTS if lane.requests else None
+    said = (
+        f"{label}: the 99th percentile was {p99:,.0f} ms, and "
+        f"{counted(lane.over_threshold, 'request')} took longer than {threshold}"
     )
+    return _figure(f"{label}: latency", value, target, ok, said)
 
 
-def _excuse(lane: Lane) -> str:
-    """Return how slow the prober itself was during the slowest request; "" if it was not."""
-    slow = max(lane.slowest, key=lambda s: s.ms, default=None)
-    if slow is None or slow.ms != lane.worst_ms:  # that one is not known: too many have failed
-        return ""
-    if slow.control_ms is None or slow.control_ms < CONTROL_NOISE * slow.ms:
-        return ""
-    return f" (the prober's own control lane {slow.control_ms:,.0f} ms)"
+def _write_stalls(etcd: EtcdFigures) -> Figure:
+    """Count the long intervals without an acknowledged write.
+
+    The result is undecided if such an interval also occurred before the run.
+    """
+    name, limit = "etcd write stalls", f"{WRITE_STALL_MS / 1000:.0f} s"
+    stalls = sum(gap.ms > WRITE_STALL_MS for gap in etcd.gaps)
+    longest = f"longest {etcd.worst_gap_ms or 0.0:,.0f} ms"
+    value = f"{stalls} over {limit} ({longest})"
+    said = f"etcd acknowledged no write for more than {limit} {counted(stalls, 'time')} ({longest})"
+    if stalls and (etcd.gap_before_ms or 0.0) > WRITE_STALL_MS:
+        also = ", as before the run"
+        return Figure(name=name, value=value + also, target="0", ok=None, said=said + also)
+    return _figure(name, value, "0", None if etcd.worst_gap_ms is None else not stalls, said)

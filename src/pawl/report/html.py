@@ -9,7 +9,7 @@ from pawl.model.plural import counted
 from pawl.model.text import html as escape
 from pawl.report.report import Report
 from pawl.report.svg import timeline
-from pawl.report.tables import TOLD, notes, tables, took
+from pawl.report.tables import TOLD, incident_heading, notes, tables, took
 
 
 def _tone(good: bool | None) -> str:
@@ -56,6 +56,24 @@ def _about(r: Report) -> str:
     return f"Run {escape(r.run)}{plan} · {escape(r.operator)} · {took(r)}{effects}"
 
 
+def _incidents(r: Report) -> str:
+    if r.redundancy is None:
+        return ""
+    items = "".join(
+        f"<li><b>{escape(incident_heading(incident, r.start))}</b>"
+        + "".join(f"<br>{escape(line)}" for line in incident.detail.splitlines())
+        + "</li>"
+        for incident in r.incidents
+    )
+    listed = f"<ul>{items}</ul>" if items else "<p>None.</p>"
+    return card("Incidents", f"{listed}<p>{escape(r.redundancy.sentence())}</p>")
+
+
+def _follow_ups(r: Report) -> str:
+    items = "".join(f"<li>{escape(task)}</li>" for task in r.follow_ups)
+    return card("What you still have to do", f"<ul>{items}</ul>") if items else ""
+
+
 def render(r: Report) -> str:
     tiles = "".join(
         f'<div class="tile {_tone(f.ok)}"><b>{escape(f.value)}</b>{escape(f.name)}<br>'
@@ -68,6 +86,7 @@ def render(r: Report) -> str:
         f"{r.cluster}: {r.goal}",
         f'<p class="meta">{_about(r)}</p>'
         f'<div class="card verdict {_tone(r.verdict.good)}">{escape(r.verdict.sentence)}</div>'
-        f'<div class="tiles">{tiles}</div>{card("The run in one picture", timeline(r))}'
-        f"{_pictures(r)}{''.join(drawn)}{card('Notes', f'<ul>{said}</ul>')}",
+        f'{_incidents(r)}<div class="tiles">{tiles}</div>'
+        f"{card('The run in one picture', timeline(r))}"
+        f"{_pictures(r)}{''.join(drawn)}{card('Notes', f'<ul>{said}</ul>')}{_follow_ups(r)}",
     )

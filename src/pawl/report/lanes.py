@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from array import array
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import chain
@@ -15,6 +16,8 @@ BUCKETS = 240
 """Columns of a lane's picture."""
 ENOUGH = 20
 """Requests that a lane must have made before the run, to say how slow it is by itself."""
+SLOW_MS = 2000.0
+"""Twice the one-second Retry-After of an API server that shuts down, which is expected."""
 SLOWEST = 12
 """Requests that are kept for a look: failed ones first, then the slowest."""
 UNASKED = 30.0
@@ -43,23 +46,29 @@ class Slow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Before(msgspec.Struct, frozen=True, kw_only=True):
-    """What a lane showed before the run changed anything: its requests, how many of them failed,
-    and the slowest of the others, None where too few were answered."""
+    """The requests of a lane before the run changed anything.
+
+    `p90_ms` and `worst_ms` describe the successful requests, and are None if there were too few.
+    """
 
     requests: int
     failed: int
     worst_ms: float | None
+    p90_ms: float | None = None
 
 
 class Lane(msgspec.Struct, frozen=True, kw_only=True):
     """One lane's figures. `lost_seconds` counts the wall-clock seconds with a failed request.
     `unasked`: seconds in which the prober ran, and this lane sent nothing. `before` is None where
-    the prober had no time to see enough."""
+    the prober had no time to see enough. `retried` counts the requests that succeeded only after a
+    retry. `over_threshold` counts those that took `SLOW_MS` longer than the baseline's p90."""
 
     name: str
     requests: int = 0
     failed: int = 0
+    retried: int = 0
     stalled: int = 0
+    over_threshold: int = 0
     lost_seconds: int = 0
     unasked: float = 0.0
     p50_ms: float | None = None
@@ -130,16 +139,17 @@ class Requests:
     def __init__(self, start: float, end: float) -> None:
         self._start, self._end = start, end
         self._columns, self._asked = Columns(start, end), Asked()
-        self._stalled = self._failed = 0
+        self._stalled = self._failed = self._retried = 0
         self._lost = set[int]()
         self._rules, self._errors = Counter[str](), Counter[str]()
         self._odd: list[Request] = []
-        self._early = self._early_failed = 0
-        self._early_worst = 0.0
+        self._early_failed = 0
+        self._early_ms = array("d")
 
     def add(self, r: Request) -> None:
         self._columns.add(r.at, r.ms, failed=bool(r.error))
         self._asked.add(r.at, r.ms)
+        self._retried += r.ok and (r.tries > 1 or bool(r.rules))
         if r.rules:
             self._rules.update(r.rules)
         if r.error:
@@ -154,9 +164,8 @@ class Requests:
 
     def add_early(self, r: Request) -> None:
         """Take in a request from before the run."""
-        self._early += 1
         if r.ok:
-            self._early_worst = max(self._early_worst, r.ms)
+            self._early_ms.append(r.ms)
         else:
             self._early_failed += 1
 
@@ -164,12 +173,15 @@ class Requests:
         self, name: str, control: Mapping[int, float], holes: Sequence[Interval], rate: float
     ) -> Lane:
         """Return its figures. `control`: the prober's own worst delay in each second."""
-        times = self._columns.all_ms()
+        times, before = self._columns.all_ms(), self._before()
+        threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
         return Lane(
             name=name,
             requests=len(times),
             failed=self._failed,
+            retried=self._retried,
             stalled=self._stalled,
+            over_threshold=len(times) - bisect_right(times, threshold),
             lost_seconds=len(self._lost),
             unasked=self._asked.unasked(self._start, self._end, holes, rate),
             p50_ms=percentile(times, 0.5),
@@ -189,20 +201,22 @@ class Requests:
             ),
             errors=dict(self._errors.most_common(8)),
             buckets=self._columns.buckets(),
-            before=self._before(),
+            before=before,
         )
 
     def _slowest(self) -> list[Request]:
         return sorted(self._odd, key=lambda r: (r.ok, -r.ms))[:SLOWEST]
 
     def _before(self) -> Before | None:
-        answered = self._early - self._early_failed
-        if self._early < ENOUGH:
+        requests = len(self._early_ms) + self._early_failed
+        if requests < ENOUGH:
             return None
+        times = self._early_ms if len(self._early_ms) >= ENOUGH else ()
         return Before(
-            requests=self._early,
+            requests=requests,
             failed=self._early_failed,
-            worst_ms=self._early_worst if answered >= ENOUGH else None,
+            worst_ms=max(times, default=None),
+            p90_ms=percentile(times, 0.9),
         )
 
 

@@ -23,7 +23,6 @@ from pawl.model.events import (
     EffectDone,
     EffectIntended,
     Evidence,
-    Quarantined,
     RunEnded,
     RunStarted,
     StepDone,
@@ -36,13 +35,17 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.holder import process_of
 from pawl.model.plan import Plan
 from pawl.model.plural import some
+from pawl.model.settings.layout import LayoutConfig
 from pawl.planning.ways_back import ways
 from pawl.report.drain_times import DrainTimes, drain_times, sentence
 from pawl.report.evidence import Interval
 from pawl.report.figures import Figure, figures_of
+from pawl.report.follow_ups import follow_ups
+from pawl.report.incidents import Incident, incidents, summary
 from pawl.report.inventory import InventoryRow, compare
 from pawl.report.ledger import LedgerRow, ledger
 from pawl.report.measured import Measured
+from pawl.report.redundancy import API_SERVER, ETCD, Redundancy, redundancy, unplanned_etcd_outages
 from pawl.report.roll_times import RollTimes, rolled
 from pawl.report.tracks import Track, tracks
 from pawl.rules.predict import busy_seconds, schedule
@@ -139,6 +142,10 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     drained: tuple[DrainTimes, ...] = ()
     rolled: RollTimes | None = None
     """All nodes together, where that can be told."""
+    incidents: tuple[Incident, ...] = ()
+    redundancy: Redundancy | None = None
+    """None if another tool performed the upgrade."""
+    follow_ups: tuple[str, ...] = ()
 
     @property
     def seconds(self) -> float:
@@ -161,7 +168,12 @@ def quiet(events: Sequence[AnyEvent], earlier: float = 0.0) -> Interval:
     return Interval(max(until - LOOK_BACK, earlier), until)
 
 
-def build(plan: Plan, events: Sequence[AnyEvent], measured: Measured | None) -> Report:
+def build(
+    plan: Plan,
+    events: Sequence[AnyEvent],
+    measured: Measured | None,
+    layout: LayoutConfig | None = None,
+) -> Report:
     """Return the report on one run.
 
     `events` are those of the run, in order, with the approvals of its plan.
@@ -181,6 +193,13 @@ def build(plan: Plan, events: Sequence[AnyEvent], measured: Measured | None) -> 
     figures = figures_of(measured, ledger_open=sum(r.given_back is None for r in given_back))
     gates = _gates(events)
     failed = gates.why if gates and gates.verdict == "fail" else ""
+    own = [e for e in events if e.run == begun.run]
+    down = measured.etcd.down if measured and measured.etcd else ()
+    unplanned = sorted([*incidents(own), *unplanned_etcd_outages(own, down)], key=lambda i: i.at)
+    lost_hosts = [incident for incident in unplanned if incident.kind == "lost host"]
+    hosts = {ETCD: set(plan.source.members)}
+    hosts[API_SERVER] = {server.host for server in before.api_servers} if before else set()
+    opening = _opening(plan, outcome, why, unplanned)
     return Report(
         cluster=plan.cluster,
         run=begun.run,
@@ -192,7 +211,7 @@ def build(plan: Plan, events: Sequence[AnyEvent], measured: Measured | None) -> 
         outcome=outcome,
         outcome_why=why,
         resumed=sum(isinstance(e, RunStarted) and e.resumed for e in events),
-        verdict=judged(outcome, _opening(plan, outcome, why), figures, measured, failed),
+        verdict=judged(outcome, opening, figures, measured, failed),
         figures=figures,
         phases=_phases(plan, steps),
         steps=steps,
@@ -208,11 +227,6 @@ def build(plan: Plan, events: Sequence[AnyEvent], measured: Measured | None) -> 
         measured=measured,
         notes=(
             *inventory_notes,
-            *(
-                f"Node {e.node} stays behind, closed and old: {e.why}"
-                for e in events
-                if isinstance(e, Quarantined)
-            ),
             *filter(None, [sentence(moves), roll.sentence() if roll else ""]),
             *(_way_back(events) if outcome != "done" else []),
         ),
@@ -220,6 +234,11 @@ def build(plan: Plan, events: Sequence[AnyEvent], measured: Measured | None) -> 
         rolled=roll,
         gates=gates,
         packs=_packs(events),
+        incidents=tuple(unplanned),
+        redundancy=redundancy(own, measured, lost_hosts, hosts),
+        follow_ups=follow_ups(
+            plan, own, given_back, layout or LayoutConfig(), completed=outcome == "done"
+        ),
     )
 
 
@@ -366,16 +385,21 @@ def _in_order(plan: Plan, steps: Sequence[StepRow]) -> list[tuple[float, actions
     return sorted(landed, key=lambda pair: pair[0])
 
 
-def _opening(plan: Plan, outcome: Outcome, why: str) -> str:
+def _opening(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Incident]) -> str:
+    """Return how the run ended and how many incidents it had."""
+    why = why.partition("\n")[0]  # the incidents contain the log excerpts
     match outcome:
         case "done":
-            return "The way back was taken." if plan.goes_back else "The upgrade landed."
+            subject = "The rollback" if plan.goes_back else "The upgrade"
+            detail = f"with {summary(unplanned)}" if unplanned else "without incidents"
+            return f"{subject} completed {detail}."
         case "waiting":
-            return f"The run is not over ({why.rstrip('.') or 'paused'}). So far:"
+            ending = f"The run is not over ({why.rstrip('.') or 'paused'})."
         case "not finished":
-            return f"The run has not finished. {why} So far:"
+            ending = f"The run has not finished. {why}"
         case "failed":
-            return f"The run stopped: {why or 'no reason was journalled'} So far:"
+            ending = f"The run stopped: {why or 'no reason was recorded.'}"
+    return f"{ending} It had {summary(unplanned)}. So far:" if unplanned else f"{ending} So far:"
 
 
 def judged(

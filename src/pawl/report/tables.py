@@ -8,7 +8,9 @@ from functools import partial
 from typing import NamedTuple
 
 from pawl.model.durations import duration
-from pawl.report.report import Report
+from pawl.model.plural import counted
+from pawl.report.incidents import Incident
+from pawl.report.report import Report, StepRow
 
 Row = tuple[str, ...]
 SHOWN = 5
@@ -45,6 +47,23 @@ def milliseconds(value: float | None) -> str:
     return "not measured" if value is None else f"{value:,.1f} ms"
 
 
+def _state(step: StepRow, report: Report) -> str:
+    """Return the state of a step, including the failures that preceded its completion."""
+    failures = sum(i.kind == "failed attempt" and i.subject == step.id for i in report.incidents)
+    if step.state == "done" and failures:
+        return f"done after {counted(failures, 'failed attempt')}"
+    return step.state
+
+
+def incident_heading(incident: Incident, start: float) -> str:
+    """Return the time, kind, subject and duration of an incident on one line."""
+    heading = f"{clock(incident.at, start)} {incident.kind}: {incident.subject}"
+    if incident.until is None:
+        return f"{heading} (not resolved)"
+    seconds = incident.until - incident.at
+    return f"{heading} (resolved after {duration(seconds)})" if seconds > 0 else heading
+
+
 def tables(r: Report) -> list[Table]:
     """Return all tables that have a row, in the report's order."""
     at = partial(clock, start=r.start)
@@ -69,9 +88,11 @@ def tables(r: Report) -> list[Table]:
         ),
         Table(
             "Lanes of the prober",
-            ("lane", "requests", "failed", "over 100 ms", "middle", "p99", "slowest", "retries"),
+            ("lane", "requests", "failed", "retried", "over 100 ms", "p50", "p99", "slowest",
+             "retry reasons"),
             [
-                (lane.name, f"{lane.requests:,}", str(lane.failed), str(lane.stalled),
+                (lane.name, f"{lane.requests:,}", str(lane.failed), str(lane.retried),
+                 str(lane.stalled),
                  *map(milliseconds, (lane.p50_ms, lane.p99_ms, lane.worst_ms)),
                  ", ".join(f"{k} ×{v}" for k, v in lane.rules.items()) or "none")
                 for lane in (r.measured.lanes if r.measured else ())
@@ -140,7 +161,7 @@ def tables(r: Report) -> list[Table]:
             "Steps",
             ("step", "state", "at", "took", "predicted", "note"),
             [
-                (s.id, s.state, at(s.start), measured(s.seconds) if s.start else "",
+                (s.id, _state(s, r), at(s.start), measured(s.seconds) if s.start else "",
                  duration(s.predicted) if r.plan else "", s.note)
                 for s in r.steps
             ],

@@ -20,9 +20,12 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 
+from msgspec.structs import replace
+
 from pawl.engine.context import HOSTS, Context, Late, Why
 from pawl.model.binaries import Place
 from pawl.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
+from pawl.model.events import Rollback
 from pawl.model.facts import flags
 from pawl.model.facts.cluster import ClusterState, Host
 from pawl.model.graceful_stop import GracefulStop
@@ -268,6 +271,13 @@ async def _go_back(ctx: Context, swap: Swap, cause: Late) -> None:
         raise StepFailed(failure.message(f"A rollback is not possible: {closed}"))
     back, version = swap.healthy_before or swap.healthy, swap.source or swap.target
     ctx.waiting(f"{failure.report}\nRolling back to {swap.component} {version}.")
+    rollback = Rollback(
+        step=ctx.step.id,
+        host=swap.host,
+        component=swap.component,
+        version=version,
+        started=ctx.tools.clock.now(),
+    )
     try:
         await swap.goes_back()
         await stop(ctx, swap.host, swap.component, version)
@@ -279,8 +289,10 @@ async def _go_back(ctx: Context, swap: Swap, cause: Late) -> None:
     except Temporary:
         raise
     except (StepFailed, Unreachable) as error:
+        ctx.evidence(Rollback.EVIDENCE, replace(rollback, error=str(error)))
         reason = " in the same way." if str(error) == str(cause) else f": {error}"
         raise StepFailed(failure.message(f"The rollback to {version} failed{reason}")) from error
+    ctx.evidence(Rollback.EVIDENCE, rollback)
     outcome = f"{swap.component} {version} runs there again, healthy, on the same data."
     raise WentBack(failure.message(f"Rolled back: {outcome}"))
 

@@ -1,0 +1,99 @@
+"""List what the operator still has to do after a run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pawl.model.events import AnyEvent, EffectDone, Quarantined, RunEnded
+from pawl.model.findings import Severity
+from pawl.model.plan import Plan
+from pawl.model.plural import counted, some
+from pawl.model.settings.layout import LayoutConfig
+from pawl.model.similar_findings import merge_similar
+from pawl.model.version import Minor
+from pawl.report.ledger import LedgerRow
+
+LASTING_WARNINGS = {
+    f"PAWL-{code}" for code in ("C014", "E025", "H015", "H017", "N010", "U008", "U009")
+}
+"""Plan warnings whose cause the upgrade does not remove and that affect the next upgrade."""
+
+
+def follow_ups(
+    plan: Plan,
+    events: Sequence[AnyEvent],
+    changes: Sequence[LedgerRow],
+    layout: LayoutConfig,
+    *,
+    completed: bool,
+) -> tuple[str, ...]:
+    """Return the remaining tasks, the most urgent first.
+
+    Args:
+        plan: The plan of the run.
+        events: The journal of the run.
+        changes: The run's temporary changes.
+        layout: How the components are installed, which determines where versions are recorded.
+        completed: Whether every step of the plan has completed.
+    """
+    tasks = [] if completed else [_next_command(events)]
+    if open_changes := [f"{c.what} {c.target}" for c in changes if c.given_back is None]:
+        tasks.append(f"Revert the temporary changes that remain: {some(open_changes, 5)}.")
+    tasks += [
+        f"Node {e.node} is still cordoned and was not upgraded. Fix its drain, then plan again."
+        for e in events
+        if isinstance(e, Quarantined)
+    ]
+    if completed:
+        tasks += _after_completion(plan, layout)
+    effects = [e.effect for e in events if isinstance(e, EffectDone)]
+    if "renew-certificates" in effects:
+        tasks.append("Replace your copies of admin.conf. They keep their old expiry date.")
+    if snapshots := effects.count("snapshot"):
+        tasks.append(
+            f"Protect the {counted(snapshots, 'etcd snapshot')} in backup.directory. A snapshot "
+            "contains every Secret; delete it when you no longer need it for a rollback."
+        )
+    return tuple(tasks)
+
+
+def _next_command(events: Sequence[AnyEvent]) -> str:
+    ends = [e for e in events if isinstance(e, RunEnded)]
+    if ends and ends[-1].outcome == "aborted":
+        return "The run was aborted. Check the versions with `pawl status`, then make a new plan."
+    return "Finish the run with `pawl resume`, or review the rollback with `pawl rollback`."
+
+
+def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
+    target = plan.target
+    if target.kubernetes and (target.only or target.pool) and not plan.goes_back:
+        yield (
+            "This plan covered only part of the cluster. Check what remains with "
+            f"`pawl plan --to {target.kubernetes}`."
+        )
+    kubelets = {Minor.parse(version) for version in plan.source.versions.get("kubelet", ())}
+    upgrades_nodes = bool(target.kubernetes) and (not target.only or "nodes" in target.only)
+    if layout.kubelet == "packages" and upgrades_nodes:
+        minor = Minor.parse(target.kubernetes)
+        if kubelets != {minor}:
+            yield (
+                f"Point the Kubernetes package repository on each host at v{minor} "
+                "(in /etc/apt/sources.list.d or /etc/yum.repos.d). pawl does not change it."
+            )
+    if plan.releases:
+        versions = " and ".join(f"{name} {version}" for name, version in plan.releases.items())
+        place = (
+            "kubespray's inventory (kube_version, etcd_version)"
+            if layout.kubelet == "programs"
+            else "your configuration management and machine images"
+        )
+        yield f"Record {versions} in {place}, so that the previous versions are not reinstalled."
+    lasting = (
+        (f"{f.code} {f.subject}", f"{f.message} {f.remedy}")
+        for f in plan.findings
+        if f.code in LASTING_WARNINGS and f.severity is Severity.WARNING
+    )
+    yield from (f"{subject}: {text}" for subject, text in merge_similar(lasting))
+    if plan.waivers:
+        codes = sorted({waiver.code for waiver in plan.waivers})
+        yield f"Remove the waivers that only this upgrade needed: {some(codes, 5)}."

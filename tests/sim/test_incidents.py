@@ -1,0 +1,161 @@
+"""The report of a simulated run starts with its incidents and ends with the remaining tasks."""
+
+from __future__ import annotations
+
+import html as markup
+import re
+
+import pytest
+from harness import RUN, UP, Crash, Watch, drive, nodes_planned, planned, virtual
+from msgspec.structs import replace
+
+from pawl.cli.tabular import document
+from pawl.model.events import Paused, Resumed, StepFailed
+from pawl.model.plan import Plan, Target
+from pawl.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.report import evidence, html, markdown
+from pawl.report.measured import measure
+from pawl.report.report import Report, build, window
+from pawl.simulator.cluster import SimCluster
+
+ETCD = Target(etcd="3.6.14", only=("etcd",))
+POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=5.0, control_plane=5.0, node=5.0))
+
+
+def simulated(**options: object) -> SimCluster:
+    return SimCluster(elections=None, policy=POLICY, **options)  # type: ignore[arg-type]
+
+
+def report_of(cluster: SimCluster, plan: Plan) -> Report:
+    return build(plan, cluster.journal.events(RUN), None, cluster.config.layout)
+
+
+def kinds(report: Report) -> list[tuple[str, str]]:
+    return [(incident.kind, incident.subject) for incident in report.incidents]
+
+
+async def resume_after(cluster: SimCluster, plan: Plan, seconds: float) -> None:
+    await cluster.session().clock.sleep(seconds)
+    cluster.journal.append(Resumed(at=cluster.world.now, run=RUN, by="ana"))
+    assert (await drive(cluster, plan)).outcome == "done"
+
+
+@virtual
+async def test_replacing_machines_as_planned_is_not_an_incident() -> None:
+    cluster = simulated()
+    strategies = ("etcd_strategy", "control_plane_strategy", "node_strategy")
+    plan = nodes_planned(cluster, replace(UP, **dict.fromkeys(strategies, "replace")))
+    await drive(cluster, plan)
+    report = report_of(cluster, plan)
+    assert report.incidents == ()
+    assert report.verdict.sentence.startswith("The upgrade completed without incidents.")
+
+
+@virtual
+async def test_completed_run_reports_its_failed_attempt_and_rollback_in_every_format() -> None:
+    cluster = simulated()
+    cluster.world.never_ready.add(("etcd", "3.6.14"))
+    plan = planned(cluster, ETCD)
+    await drive(cluster, plan)
+    cluster.world.never_ready.clear()
+    await resume_after(cluster, plan, 600.0)
+    report = report_of(cluster, plan)
+    step = "etcd/3.6.14/swap/etcd-2"
+    assert kinds(report) == [("rollback", "etcd on etcd-2"), ("failed attempt", step)]
+    assert "completed with 2 incidents (1 rollback, 1 failed attempt)" in report.verdict.sentence
+    assert report.redundancy
+    assert report.redundancy.seconds < 600, "the member was healthy again after the rollback"
+    text = markdown.render(report)
+    assert re.findall(r"(?m)^## (.*)", text)[0] == "Incidents"
+    assert f"| {step} | done after 1 failed attempt |" in text
+    for rendered in (text, markup.unescape(html.render(report)), document(report, "json")):
+        assert "etcd 3.6.14 on etcd-2 did not become healthy" in rendered
+
+
+@virtual
+async def test_failed_rollback_counts_as_reduced_redundancy_until_the_step_completes() -> None:
+    cluster = simulated()
+    cluster.world.never_ready.add(("etcd", "3.6.14"))
+    cluster.world.on(
+        "after", "switch", "etcd-2/etcd to 3.5.33", lambda w: w.never_ready.add(("etcd", "3.5.33"))
+    )
+    plan = planned(cluster, ETCD)
+    await drive(cluster, plan)
+    assert "(not resolved)" in markdown.render(report_of(cluster, plan))
+    cluster.world.never_ready.clear()
+    await resume_after(cluster, plan, 600.0)
+    report = report_of(cluster, plan)
+    assert ("failed rollback", "etcd on etcd-2") in kinds(report)
+    assert report.redundancy
+    assert report.redundancy.seconds > 600
+
+
+@virtual
+async def test_host_that_loses_power_is_reported_with_its_downtime() -> None:
+    cluster = simulated()
+    cluster.world.on("after", "switch", "etcd-2/etcd to 3.6.14", lambda w: w.reboot("etcd-2", 30.0))
+    plan = planned(cluster, ETCD)
+    await drive(cluster, plan)
+    (incident,) = report_of(cluster, plan).incidents
+    assert (incident.kind, incident.subject) == ("lost host", "etcd-2")
+    assert incident.until == pytest.approx(incident.at + 30, abs=5)
+
+
+@virtual
+async def test_killed_process_and_pause_are_incidents() -> None:
+    cluster = simulated()
+    plan = planned(cluster, ETCD)
+    with pytest.raises(Crash):
+        await drive(cluster, plan, hook=Watch(2, "before"))
+    cluster.journal.append(Paused(at=cluster.world.now + 1, run=RUN, why="payments.", by="ana"))
+    await resume_after(cluster, plan, 120.0)
+    interruption, pause = report_of(cluster, plan).incidents
+    assert (interruption.kind, pause.kind) == ("interruption", "pause")
+    assert pause.detail == "Paused by ana: payments."
+    assert pause.until == pytest.approx(pause.at + 119, abs=1)
+
+
+@virtual
+async def test_etcd_member_that_goes_down_by_itself_is_an_incident() -> None:
+    cluster = simulated()
+    plan = planned(cluster, ETCD)
+    await drive(cluster, plan)
+    events = cluster.journal.events(RUN)
+    start, end = window(events, 0.0)
+    redundancy = report_of(cluster, plan).redundancy
+    assert redundancy
+    stop = next(outage for outage in redundancy.outages if outage.host == "etcd-2")
+    records = [
+        evidence.MemberSeen(at=stop.at + offset, host=host, up=up)
+        for offset, up in ((0.5, False), (1.5, True))
+        for host in ("etcd-1", "etcd-2")
+    ]
+    write = evidence.EtcdWrite(at=start, writer=0, seq=0, ms=2.0, revision=7, endpoint="etcd-3")
+    assert kinds(build(plan, events, measure([write, *records], start, end))) == [
+        ("etcd member outage", "etcd-1")
+    ]
+
+
+@virtual
+async def test_error_text_from_a_host_cannot_become_markup() -> None:
+    cluster = simulated()
+    plan = planned(cluster, ETCD)
+    await drive(cluster, plan)
+    why = "```<img src=x>`\n# heading\n[link](https://example.test) `pawl resume`"
+    cluster.journal.append(StepFailed(at=cluster.world.now, run=RUN, step="preflight", why=why))
+    report = report_of(cluster, plan)
+    text = markdown.render(report)
+    assert not re.search(r"(?m)(?<!\\)<img|^ *(- )?# heading|(?<!\\)\[link", text)
+    assert " `pawl resume`" in text
+    assert "<img" not in html.render(report)
+
+
+@virtual
+async def test_report_of_a_kubeadm_upgrade_ends_with_the_remaining_tasks() -> None:
+    cluster = simulated(kubeadm=True, etcd_version="3.6.8")
+    plan = nodes_planned(cluster, UP)
+    await drive(cluster, plan)
+    tasks = markdown.render(report_of(cluster, plan)).rpartition("\n## ")[2]
+    assert tasks.startswith("What you still have to do")
+    assert "package repository on each host at v1.37" in tasks
+    assert "etcd snapshot" in tasks
