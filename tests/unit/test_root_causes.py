@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import anyio
 import pytest
 from msgspec.structs import replace
 
@@ -13,9 +16,12 @@ from pawl.model.facts.cluster import ClusterState, Unread
 from pawl.model.findings import finding
 from pawl.model.plan import Target
 from pawl.model.release_notes import Item, Judged
+from pawl.model.settings.config import Config
 from pawl.planning.planner import plan
 from pawl.rules.plan_evidence import PlanEvidence
 from pawl.rules.root_causes import root_causes
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.virtual import run_virtual
 from support_clusters import cluster, config
 
 TARGET = Target(kubernetes="1.37.0")
@@ -89,3 +95,17 @@ def test_undecided_note_is_deferred_only_while_an_unread_source_refuses(
     waiver = Waiver(code="PAWL-U012", owner="ada", expires="2099-01-01", reason="not used")
     refused = refusal(cluster(), evidence=evidence, waivers=[waiver] * waived)
     assert [reason.split()[0] for reason in refused.reasons] == codes
+
+
+@pytest.mark.parametrize("options", [{"kubeadm": True, "etcd_version": "3.6.8"}, {"stacked": True}])
+def test_powered_off_control_plane_is_one_finding(options: dict[str, Any]) -> None:
+    async def observe() -> tuple[ClusterState, Config]:
+        simulated = SimCluster(elections=None, **options)
+        simulated.world.reboot("cp-2", 3600.0)
+        await anyio.sleep(120)
+        return simulated.state(), simulated.config
+
+    state, settings = run_virtual(observe())
+    with pytest.raises(Refused) as caught:
+        plan(state, Target(kubernetes="1.37.0", etcd="3.6.14"), settings)
+    assert [reason.partition(":")[0] for reason in caught.value.reasons] == ["PAWL-H002 host cp-2"]

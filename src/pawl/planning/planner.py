@@ -44,7 +44,7 @@ from pawl.planning.ways_back.ways import with_exits
 from pawl.rules import checks, skew
 from pawl.rules.experience import Experience
 from pawl.rules.plan_evidence import PlanEvidence
-from pawl.rules.root_causes import root_causes
+from pawl.rules.root_causes import OUTAGES, root_causes
 from pawl.rules.versions import running, version_of
 
 
@@ -142,6 +142,8 @@ def plan(
 
 def _said_already(problem: str, blockers: Sequence[Finding]) -> bool:
     """Return whether a check has reported the same problem, with its remedy."""
+    if problem.startswith("PAWL-P004") and any(f.code in OUTAGES for f in blockers):
+        return True  # while a component is down, every step that stops another one is unsafe
     bare = problem.partition(" ")[2].split(" is unsafe: ")[-1].split(" Check the components ")[0]
     return any(bare in f.message or bare.endswith(f"{f.message} {f.remedy}") for f in blockers)
 

@@ -33,6 +33,9 @@ def root_causes(
         notes: The release notes on which the PAWL-K001 findings are based.
     """
     remaining = _without_undecided_notes(list(blockers), notes)
+    if any(f.code == "PAWL-C001" for f in remaining):
+        # An API server that is not ready is also missing from the load balancer.
+        remaining = [f for f in remaining if f.code != "PAWL-C002"]
     rejected = {(f.subject, f.where) for f in remaining if f.code in REJECTED_SETTINGS}
     remaining = [
         f for f in remaining if f.code != "PAWL-C010" or (f.subject, f.where) not in rejected
