@@ -95,6 +95,22 @@ async def test_a_program_with_a_line_of_its_own_names_no_other_process(
     assert binary.path.isprintable()
 
 
+@pytest.mark.skipif(GO is None, reason="no Go program on this machine")
+async def test_pod_cannot_impersonate_or_crowd_out_another_pod(
+    connections: Connections, tmp_path: Path
+) -> None:
+    proc, hostile = tmp_path / "proc", UID.replace("0f9c", "1f9c")
+    for pid in range(1000, 1000 + processes.MOST):
+        process(proc, pid, f"0::/kubepods/pod{hostile}/a/pod{UID}\n", Path("/bin/busybox"))
+    shutil.copy(str(GO), tmp_path / "impostor")
+    process(proc, 10, f"0::/kubepods/pod{hostile}/a/pod{UID}\n", tmp_path / "impostor")
+    process(proc, 9, f"0::/kubepods/pod{UID}/a\n", Path(str(GO)))
+    workloads = [workload("victim", UID), workload("hostile", hostile)]
+    found, _ = await processes.read(connections, {"node-1": "worker-1"}, workloads, proc=str(proc))
+    paths = {binary.workload: binary.path for binary in found}
+    assert paths["Deployment web/victim"] == str(GO)
+
+
 async def test_a_program_that_may_not_be_read_is_told(
     connections: Connections, tmp_path: Path
 ) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import tempfile
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -139,3 +140,17 @@ async def test_it_gives_way_where_a_host_allows_one_session(tmp_path: Path) -> N
             both = await asyncio.gather(slow, connections.run("h1", ["true"], timeout=20))
             assert [ran.code for ran in both] == [0, 0]
         await connections.aclose()
+
+
+async def test_late_output_of_a_leftover_process_is_discarded(connections: Connections) -> None:
+    """The background process writes while the shell is idle between two commands."""
+    with tempfile.TemporaryDirectory() as directory:
+        go, done = Path(directory, "go"), Path(directory, "done")
+        late = f"(until [ -e {go} ]; do sleep 0.05; done; echo a; echo b >&2; touch {done}) &"
+        await connections.ask("h1", ["sh", "-c", late], timeout=20)
+        go.touch()
+        with anyio.fail_after(60):
+            while not done.exists():
+                await anyio.sleep(0.05)
+    ran = await connections.ask("h1", ["echo", "next"], timeout=20)
+    assert (ran.out, ran.said) == ("next\n", "")

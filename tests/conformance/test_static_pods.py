@@ -244,6 +244,7 @@ async def test_a_container_runtime_that_does_not_answer_is_told(
         "ln -s /other sbin/etcd",
         "rm bin/etcd && cp /bin/sh sbin/etcd",
         "ln -sf /other bin/etcd",
+        'mv bin "$genuine" && ln -s "$genuine" bin',
         'mv bin "$genuine" && ln -s "$genuine" bin && mkdir x && cp /bin/sh x/etcd',
     ],
 )

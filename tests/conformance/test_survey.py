@@ -53,8 +53,25 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshConfig]:
         yield config
 
 
-def process(proc: Path, pid: int, program: str, cgroup: str, *words: str) -> None:
+SYSTEMCTL = """\
+#!/bin/sh
+for unit; do :; done
+printf 'MainPID=%s\\nId=%s\\n' "$(sed -n "s/^$unit //p" "${0%/*}/main-pids")" "$unit"
+cat "${0%/*}/units"
+"""
+
+
+def set_main_pids(server: SshConfig, pids: dict[str, int]) -> None:
+    """Make the host's systemd report these main processes, by unit name without the suffix."""
+    directory = Path(server.key).parent / "sshd-bin"
+    (directory / "systemctl").write_text(SYSTEMCTL)
+    (directory / "units").write_text(SHOWN)
+    (directory / "main-pids").write_text("".join(f"{u}.service {p}\n" for u, p in pids.items()))
+
+
+def process(proc: Path, pid: int, program: str, cgroup: str, *words: str, parent: int = 1) -> None:
     (proc / str(pid)).mkdir(parents=True)
+    (proc / str(pid) / "status").write_text(f"Name:\tx\nPPid:\t{parent}\n")
     (proc / str(pid) / "exe").symlink_to(program)
     (proc / str(pid) / "cgroup").write_text(f"0::{cgroup}\n")
     (proc / str(pid) / "cmdline").write_bytes(b"\0".join(w.encode() for w in words) + b"\0")
@@ -81,7 +98,7 @@ async def test_units_static_pods_and_haproxy_are_seen(server: SshConfig, tmp_pat
             f"{tmp_path}/haproxy.cfg")  # fmt: skip
     inside = "/kubepods.slice/cri-containerd-1.scope/system.slice"  # of kind in a pod, say
     process(proc, 11, "/usr/bin/etcd", f"{inside}/etcd.service", "etcd", "--data-dir=/of-a-pod")
-    (Path(server.key).parent / "sshd-bin" / "units").write_text(SHOWN)
+    set_main_pids(server, {"etcd": 7, "kubelet": 8, "haproxy": 10, "etcd-events": 12})
     process(proc, 12, "/opt/etcd", f"{own}/etcd-events.service", "etcd")
     (proc / "12/environ").write_bytes(b"ETCD_LISTEN_CLIENT_URLS=https://a:2383\0ETCD_DATA_DIR=/e\0")
     connections = Connections(server, Inventory([H1]))
@@ -106,6 +123,34 @@ async def test_units_static_pods_and_haproxy_are_seen(server: SshConfig, tmp_pat
     assert seen.of("kube-apiserver") is None  # a workload's, or it would have a manifest
     assert "server cp-1 10.0.0.11:6443" in seen.balancer
     assert "secret" not in seen.balancer
+
+
+async def test_only_processes_that_systemd_started_are_components(
+    server: SshConfig, tmp_path: Path
+) -> None:
+    proc, system = tmp_path / "proc", "/system.slice"
+    process(proc, 20, "/usr/bin/bash", f"{system}/store.service", "start-etcd.sh")
+    process(proc, 21, "/opt/etcd", f"{system}/store.service", "etcd", "--name=a", parent=20)
+    process(proc, 22, "/usr/bin/kubelet", "/moved/by/kubelet-cgroups", "kubelet", "--v=2")
+    # A user's cron job, and a container that one cgroup v1 hierarchy lists under its runtime.
+    process(proc, 30, "/usr/sbin/cron", f"{system}/cron.service", "cron")
+    process(proc, 31, "/tmp/keepalived", f"{system}/cron.service", "keepalived", parent=30)
+    process(proc, 32, "/usr/bin/containerd", f"{system}/containerd.service", "containerd")
+    process(proc, 33, "/kube-apiserver", f"{system}/containerd.service", "x", parent=32)
+    # A pod whose binary path looks like a second record that points into its own volume.
+    process(tmp_path / "volume", 1, "/x", f"{system}/containerd.service", "keepalived")
+    process(proc, 34, f"/a\n{tmp_path}/volume/1\t/keepalived", "/kubepods/pod1/a", "x")
+    set_main_pids(server, {"store": 20, "kubelet": 22, "cron": 30, "containerd": 32})
+    connections = Connections(server, Inventory([H1]))
+    try:
+        seen = await survey(connections, "h1", 30, str(proc))
+    finally:
+        await connections.aclose()
+    assert {(p.component, p.unit, p.flags) for p in seen.programs} == {
+        ("etcd", "store.service", ("--name=a",)),
+        ("kubelet", "kubelet.service", ("--v=2",)),
+    }
+    assert seen.mover == ""
 
 
 def node(

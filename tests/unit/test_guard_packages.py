@@ -204,3 +204,13 @@ def test_a_kubelet_that_was_left_stopped_runs_again_from_its_old_package(machine
     assert (done.returncode, done.stderr) == (0, "")
     assert machine.installed() == "kubectl 1.36.0 install\nkubelet 1.36.0 hold\n"
     assert (flags.readlink(), kept.read_text()) == (Path(kept.name), "--old")
+
+
+def test_staged_package_that_is_a_symbolic_link_is_rejected(
+    machine: Machine, tmp_path: Path
+) -> None:
+    before = machine.installed()
+    staged = machine.files("1.37.0")[0]
+    staged.symlink_to(staged.rename(tmp_path / "writable-by-others"))
+    assert f"{staged} is a symbolic link" in machine.install("1.37.0").stderr
+    assert machine.installed() == before

@@ -36,12 +36,16 @@ for layer in $layers; do
 	other=$(cd -- "$layer" && find . -name "$component" \
 		\( -type l -o -type f -perm /111 ! -path "./usr/local/bin/$component" \) -print -quit)
 	[ -z "$other" ] || another "it has ${other#.}, which is a link or a second one"
+	# A link on the way to the binaries would be resolved on the host here, but inside the container at run time.
+	for parent in usr usr/local usr/local/bin; do
+		[ ! -L "$layer/$parent" ] || another "its /$parent is a symbolic link"
+	done
 done
 mkdir -p -- "$into"
 for name; do
 	for layer in $layers; do
 		file=$layer/usr/local/bin/$name
-		[ ! -e "$file" ] || break
+		[ ! -e "$file" ] && [ ! -L "$file" ] || break
 	done
 	if [ -f "$file" ] && [ ! -L "$file" ]; then
 		write "$into/$name" <"$file"

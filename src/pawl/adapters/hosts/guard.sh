@@ -61,6 +61,9 @@ order() {
 # keep an old program from being started again.
 verify() {
 	[ -d "$1" ] || fail 74 "$1 does not exist"
+	# The target of a link could be changed after the comparison by a user who cannot write here.
+	link=$(find "$1" -maxdepth 1 -type l -print -quit)
+	[ -z "$link" ] || fail 74 "$link is a symbolic link, and staged files must be regular files: remove the link"
 	rm -f -- "$1/.sums"
 	wanted=$(cat)
 	stamps=$(find "$1" -maxdepth 1 -type f -printf '%f\t%s.%C@\n')

@@ -58,7 +58,7 @@ def _seen(out: str) -> HostSeen:
     programs: dict[str, dict[str, ProgramSeen]] = defaultdict(dict)  # by component and unit
     balancer, file = "", ""
     fixed: set[str] = set()
-    for line in out.splitlines():
+    for line in out.split("\n"):
         match line.split("\t"):
             case ["address", address]:
                 addresses.append(address)

@@ -1,13 +1,44 @@
 # What a host runs, for `pawl init`: prints "key<TAB>value..." lines, data as base64. Changes nothing.
 # Reads the manifests of static pods, and of haproxy.cfg the lines that hold no password.
-# Needs a POSIX shell, coreutils, find, sed and systemctl. usage: sh -s -- PROC
+# Needs a POSIX shell, coreutils, find, grep, sed and systemctl. usage: sh -s -- PROC
 LC_ALL=C
 export LC_ALL
-tab='	'
 say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
 packed() { base64 | tr -d '\n'; }
 flag() { # NAME, of the command line on standard input, a word on each line
 	sed -n "s/^--*$1=//p; /^--*$1\$/{n;p;}" | head -n 1
+}
+
+main_pid() { # UNIT: prints its main process. Fails for an alias and for a unit that is not running.
+	shown=$(systemctl show -p Id -p MainPID -- "$1" 2>/dev/null </dev/null)
+	printf '%s\n' "$shown" | grep -qxF "Id=$1" || return 1
+	printf '%s\n' "$shown" | sed -n 's/^MainPID=\([1-9][0-9]*\)$/\1/p' | grep .
+}
+
+# Prints "UNIT PID" for the process that each systemd service runs. Only systemd connects a process to a unit, because
+# any pod or user can choose a process's name, path and arguments. Cgroups only suggest which units to query.
+services() { # PROC
+	queried=' '
+	{
+		printf '%s\n' etcd.service kubelet.service # a kubelet can move itself to another cgroup
+		find "$1" -maxdepth 2 -path "$1/[0-9]*/cgroup" -exec cat -- {} + 2>/dev/null |
+			sed -n 's,^[^/]*:\(/[^/]*\.slice\)*/\([A-Za-z0-9:_.@\\-]*\.service\)$,\2,p' | sort -u
+	} | while read -r unit; do
+		case $queried in *" $unit "*) continue ;; esac
+		queried="$queried$unit "
+		main=$(main_pid "$unit") || continue
+		binary=$(readlink -- "$1/$main/exe")
+		case ${binary%' (deleted)'} in
+		*/sh | */bash | */dash | */busybox) # a wrapper script that does not use exec
+			find "$1" -maxdepth 2 -path "$1/[0-9]*/status" -exec grep -lx "PPid:[[:space:]]*$main" -- {} + 2>/dev/null |
+				while read -r child; do
+					child=${child%/status}
+					printf '%s %s\n' "$unit" "${child##*/}"
+				done
+			;;
+		*) printf '%s %s\n' "$unit" "$main" ;;
+		esac
+	done
 }
 
 say hostname "$(cat /proc/sys/kernel/hostname)"
@@ -17,25 +48,22 @@ for address in $(hostname -I 2>/dev/null); do say address "$address"; done
 manifests=/etc/kubernetes/manifests
 # Sections, sockets and servers: no line that may hold a password.
 balancer='/^[[:space:]]*\(global\|defaults\|frontend\|backend\|listen\|server\|stats  *socket\)\([[:space:]]\|$\)/p'
-find "$1" -maxdepth 2 -path "$1/[0-9]*/exe" -printf '%h\t%l\n' 2>/dev/null |
-	while IFS=$tab read -r process program; do
+services "$1" |
+	while read -r unit pid; do
+		process=$1/$pid
+		program=$(readlink -- "$process/exe") || continue
 		program=${program%' (deleted)'}
 		component=${program##*/}
 		case $component in
 		etcd | kube-apiserver | kube-controller-manager | kube-scheduler | kube-proxy | kubelet | cloud-controller-manager | haproxy | keepalived) ;;
 		*) continue ;;
 		esac
-		# Of a container's process no unit is told, nor is a unit of a systemd in there: static pods are known by
-		# their manifests.
-		unit=$(sed -n 's,^[^/]*:\(/[^/]*\.slice\)*/\([^/]*\.service\)$,\2,p' "$process/cgroup" 2>/dev/null | head -n 1)
-		[ -n "$unit" ] || continue
 		if [ "$component" = keepalived ]; then
 			say mover "$unit"
 			continue
 		fi
 		words=$(tr '\0' '\n' <"$process/cmdline")
-		[ "$component" != etcd ] || words="$words
-$(tr '\0' '\n' <"$process/environ" 2>/dev/null | sed -n 's/^ETCD_DATA_DIR=/--data-dir=/p; s/^ETCD_LISTEN_CLIENT_URLS=/--listen-client-urls=/p')"
+		[ "$component" != etcd ] || words="$(printf '%s\n' "$words"; tr '\0' '\n' <"$process/environ" 2>/dev/null | sed -n 's/^ETCD_DATA_DIR=/--data-dir=/p; s/^ETCD_LISTEN_CLIENT_URLS=/--listen-client-urls=/p')"
 		if [ "$component" = haproxy ]; then
 			file=$(printf '%s\n' "$words" | sed -n '/^-f$/{n;p;}' | head -n 1)
 			say haproxy "$file" "$(sed -n "$balancer" "$file" 2>/dev/null | packed)"

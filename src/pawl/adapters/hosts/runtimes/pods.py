@@ -125,7 +125,8 @@ def facts_of(
     runs = next((c for c in found if c.state == RUNNING), None)
     facts: dict[str, Any] = {
         "pod": True,
-        "logs": f"crictl logs $(crictl ps -a -q --name '^{component}$' | head -n 1)",
+        "logs": f"crictl logs $(crictl ps -a -q --name '^{component}$' "
+        "--label io.kubernetes.pod.namespace=kube-system | head -n 1)",
         "since": runs.since if runs else placed.get(component, 0.0),
     }
     try:
