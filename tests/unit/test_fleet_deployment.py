@@ -91,6 +91,8 @@ def test_the_image_holds_what_it_needs() -> None:
         assert set(extras.split(",")) <= set(project["optional-dependencies"])
     for copied in re.findall(r"^COPY (.+) \S+$", image, re.MULTILINE):
         assert all((ROOT / file).exists() for file in copied.split())
+    assert "--require-hashes" in image
+    assert all("--no-index" in line for line in image.splitlines() if "pip install" in line)
     assert f"--uid {POD['securityContext']['runAsUser']}" in image
     ours = (KEYS, WORKER, PAGE["initContainers"][0], PAGE["containers"][0])
     assert {c["image"].rpartition(":")[2] for c in ours} == {__version__}

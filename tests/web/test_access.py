@@ -67,8 +67,22 @@ def test_a_header_that_came_twice_is_nobodys(header: bytes) -> None:
 @pytest.mark.parametrize("host", ["127.0.0.1:8484", "localhost:8484", "[::1]:8484", "localhost"])
 def test_this_machine_may_look_and_nothing_else(host: str) -> None:
     """Whatever headers somebody there writes."""
-    who = visitor("127.0.0.1", signed(groups="leads") | {"host": host}, PAGE)
+    who = visitor("127.0.0.1", signed(groups="leads") | {"host": host}, PageConfig())
     assert (who.name, who.roles) == ("", {"look"})
+
+
+@pytest.mark.parametrize("host", ["evil.example", "127.0.0.1.evil.example", ""])
+def test_dns_rebinding_is_rejected_without_a_proxy(host: str) -> None:
+    with pytest.raises(Forbidden):
+        visitor("127.0.0.1", {"host": host}, PageConfig())
+
+
+def test_loopback_is_not_exempt_when_there_is_a_proxy() -> None:
+    local = {"host": "localhost"}
+    with pytest.raises(Forbidden, match="through the authenticating proxy"):
+        visitor("127.0.0.1", local, PAGE)
+    assert access.may_scrape("127.0.0.1", local, PageConfig())
+    assert not access.may_scrape("127.0.0.1", local, PageConfig(trusted_proxies=("127.0.0.1",)))
 
 
 @pytest.mark.parametrize("site", ["cross-site", "same-site", "none", None])

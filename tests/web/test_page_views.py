@@ -36,7 +36,7 @@ from pawl.model.errors import ConfigError
 from pawl.model.events import Approved, Evidence
 from pawl.web import pages
 from pawl.web.board import DECIDE_EVERY, UNKNOWN, Board
-from pawl.web.server import application
+from pawl.web.server import MAX_STREAMS_PER_USER, application
 from pawl.web.watched import Watched
 from support_fleet import LEA, Launched, Site, asked, board_of, deciding, fleet_yaml
 
@@ -393,6 +393,28 @@ def test_what_holds_the_next_wave_is_accepted_on_the_page(tmp_path: Path) -> Non
     anyio.run(go)
     given = [e for e in dev.journal.events("") if isinstance(e, Approved) and e.name == dev.run]
     assert [(e.by, e.why) for e in given] == [("lea", "The balancer was made anew.")]
+
+
+def test_streams_are_limited_per_user_and_need_a_known_cluster(tmp_path: Path) -> None:
+    Site(tmp_path, "shop").planned()
+    board = Board.of(load_fleet(fleet_yaml(tmp_path, trusted_proxies=["10.0.0.5"])))
+    proxy = httpx2.ASGITransport(application(board, Launched(), lasts=600), client=("10.0.0.5", 1))
+
+    async def go() -> None:
+        await board.look()
+        async with httpx2.AsyncClient(
+            transport=proxy, base_url="https://pawl", headers=LEA
+        ) as client:
+            with anyio.fail_after(60):
+                async with anyio.create_task_group() as streams:
+                    for _ in range(MAX_STREAMS_PER_USER):
+                        streams.start_soon(client.get, "/live/")
+                    await anyio.wait_all_tasks_blocked()
+                    assert (await client.get("/live/")).status_code == 429
+                    streams.cancel_scope.cancel()
+            assert (await client.get("/live/cluster/none")).status_code == 404
+
+    anyio.run(go)
 
 
 def test_a_stream_ends_so_that_who_has_lost_access_sees_nothing_new(tmp_path: Path) -> None:

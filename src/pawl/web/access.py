@@ -1,8 +1,8 @@
 """Who asks for a page, and what they may do.
 
 The company's proxy signs people in and says in headers who they are. Headers are what anybody can
-write, so they count from the addresses in `page.trusted_proxies` alone; everybody else is nobody,
-and may look from this very machine.
+write, so they count from the addresses in `page.trusted_proxies` alone; without a proxy, the web UI
+is read-only and available only on loopback.
 """
 
 from __future__ import annotations
@@ -42,11 +42,12 @@ def visitor(client: str, headers: Headers, page: PageConfig) -> Visitor:
     own has left what the browser wrote."""
     here = _is_loopback(client) and _is_here(headers.get("host", ""))
     if not _among(client, page.trusted_proxies):
-        if here:
+        if here and not page.trusted_proxies:
             return Visitor()
         raise Forbidden(
-            "This page is shown to this machine only, or through the company's proxy "
-            "(page.trusted_proxies)."
+            "Open this page through the authenticating proxy (page.trusted_proxies)."
+            if page.trusted_proxies
+            else "Without page.trusted_proxies, this page is available only on localhost."
         )
     if _is_loopback(client) and not here and "sec-fetch-site" not in headers:
         # A site that leads its own name here (`_is_here`), through somebody's tunnel, may write any
@@ -114,9 +115,12 @@ def check_origin(headers: Mapping[str, str]) -> None:
 
 
 def may_scrape(client: str, headers: Mapping[str, str], page: PageConfig) -> bool:
-    """Return whether a program there may read /metrics, though no person is signed in."""
+    """Return whether a client may read /metrics without signing in.
+
+    Loopback is not exempt when there is a proxy: a local proxy forwards remote requests from it.
+    """
     return _among(client, page.scrapers) or (
-        _is_loopback(client) and _is_here(headers.get("host", ""))
+        not page.trusted_proxies and _is_loopback(client) and _is_here(headers.get("host", ""))
     )
 
 

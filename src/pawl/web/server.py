@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from hashlib import blake2s
@@ -49,6 +50,8 @@ QUIET = 15.0
 LASTS = 30.0
 """Seconds after which a stream ends. Browsers ask for it again, and only then does the proxy say
 who is still signed in, and in which groups."""
+MAX_STREAMS_PER_USER = 32
+"""Concurrent event streams, one for each browser tab. Each stream renders on every change."""
 VIEWS = 200
 """Pages that are kept for the next who asks, until they change."""
 
@@ -58,6 +61,7 @@ class Guarded:
 
     def __init__(self, app: ASGIApp, board: Board) -> None:
         self._app, self._board = app, board
+        self._streams: Counter[str] = Counter()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -80,7 +84,17 @@ class Guarded:
             await _told(str(error), 403)(scope, receive, with_headers)
             return
         scope["state"] = {**scope.get("state", {}), "who": who}
-        await self._app(scope, receive, with_headers)
+        if not scope["path"].startswith("/live/"):
+            await self._app(scope, receive, with_headers)
+        elif self._streams[who.name] >= MAX_STREAMS_PER_USER:
+            refusal = _told("You have too many pages open. Close some browser tabs.", 429)
+            await refusal(scope, receive, with_headers)
+        else:
+            self._streams[who.name] += 1
+            try:
+                await self._app(scope, receive, with_headers)
+            finally:
+                self._streams -= Counter([who.name])
 
 
 class Views:
@@ -160,6 +174,8 @@ def application(
     async def live(request: Request) -> Response:
         """Send each part again whenever it has changed since the browser got it."""
         known = request.headers.get("last-event-id") or request.query_params.get("seen")
+        # Raises 404 for an unknown cluster or plan, which is too late once the stream has started.
+        views.of(_who(request), request.path_params, request.query_params)
 
         async def changes() -> AsyncIterator[str]:
             before: dict[str, str] | None = None

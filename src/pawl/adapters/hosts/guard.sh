@@ -55,19 +55,23 @@ order() {
 	fail 74 "systemctl $1 failed: $said"
 }
 
+# reject_link PATH: the target of a link could be changed after verification by a user who cannot write to PATH.
+reject_link() {
+	[ ! -L "$1" ] || fail 74 "$1 is a symbolic link, which is not allowed for staged files: remove the link"
+}
+
 # verify DIRECTORY: compare its files with the SHA-256 list on stdin. What was compared is put on
 # record in it with the size and time of change of each file, which nobody can set back: a reading of
 # this host need not hash a file again until it has changed (facts.sh). A full disk has no room for that, and must not
 # keep an old program from being started again.
 verify() {
 	[ -d "$1" ] || fail 74 "$1 does not exist"
-	# The target of a link could be changed after the comparison by a user who cannot write here.
-	link=$(find "$1" -maxdepth 1 -type l -print -quit)
-	[ -z "$link" ] || fail 74 "$link is a symbolic link, and staged files must be regular files: remove the link"
+	reject_link "$1"
 	rm -f -- "$1/.sums"
 	wanted=$(cat)
 	stamps=$(find "$1" -maxdepth 1 -type f -printf '%f\t%s.%C@\n')
 	printf '%s\n' "$wanted" | while read -r sum name; do
+		reject_link "$1/$name"
 		[ -n "$name" ] && [ "$(digest "$1/$name")" = "$sum" ] || fail 74 "${name:-what lies} in $1 is not what was approved"
 	done || exit 74
 	{ printf '%s\n' "$wanted" "$stamps" >"$1/.sums.new" && mv -f -- "$1/.sums.new" "$1/.sums"; } 2>/dev/null ||

@@ -31,6 +31,6 @@ class PageConfig(Section, frozen=True, kw_only=True):
     two_people: bool = False
     """Whether a plan is approved by somebody else than who made it."""
     scrapers: tuple[str, ...] = ()
-    """Addresses, or networks, that may read /metrics, beside this machine."""
+    """Addresses or networks that may read /metrics. Without a proxy, loopback is allowed too."""
     url: str = ""
     """Where people reach the page, for the links in notifications: https://pawl.example.com."""
