@@ -132,7 +132,7 @@ def test_a_jump_host_among_the_arguments_of_ssh(tmp_path: Path, arguments: str, 
 
 
 def test_only_the_machines_of_the_cluster_count(tmp_path: Path) -> None:
-    """A range of them counts as one; secrets that Ansible alone can read do not matter."""
+    """Secrets that Ansible alone can read do not matter."""
     (path := tmp_path / "hosts").write_text(
         "all:\n"
         "  hosts:\n"
@@ -201,3 +201,102 @@ def test_hosts_that_are_reached_at_other_addresses_only(tmp_path: Path) -> None:
             known_hosts=tmp_path / "none",
             output=tmp_path / "pawl.yaml",
         )
+
+
+def write_inventory(directory: Path, files: dict[str, str]) -> Path:
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+    return directory
+
+
+VAULT = "$ANSIBLE_VAULT;1.1;AES256\n3038\n"
+ONE = "[etcd]\nh\n"
+TWO_GROUPS = ONE + "[kube_node]\nh\n[kube_node:vars]\nansible_user=k\n[etcd:vars]\nansible_user=e\n"
+PRECEDENCE = {
+    "host and port": ({"hosts": "[etcd]\nh:2222 ansible_user=u\n"}, "u", 2222),
+    "IPv6 and port": ({"hosts": "[etcd]\n[fd00::1]:2222\n"}, "", 2222),
+    "IPv6 without port": ({"hosts": "[etcd]\nfd00::1:22\n"}, "", 22),
+    "YAML host and port": ({"hosts.yml": "etcd: {hosts: {'h[1:2]:2222': }}"}, "", 2222),
+    "host_vars over group_vars": (
+        {
+            "hosts.ini": "[etcd]\nh ansible_user=inline\n",
+            "group_vars/all.yml": "ansible_user: deploy",
+            "host_vars/h.yml": "ansible_user: root\nansible_port: 2222",
+        },
+        "root",
+        2222,
+    ),
+    "host_vars directories of a range": (
+        {
+            "hosts": "[etcd]\nh[09:10].example\n",
+            "host_vars/h09.example/a.yml": "ansible_user: old",
+            "host_vars/h09.example/b.json": '{"ansible_user": "u"}',
+            "host_vars/h10.example": "ansible_user: u",
+        },
+        "u",
+        22,
+    ),
+    "sibling groups by name": ({"hosts": TWO_GROUPS}, "k", 22),
+    "group priority": ({"hosts": TWO_GROUPS + "ansible_group_priority=9\n"}, "e", 22),
+    "child over parent": ({"hosts": TWO_GROUPS + "[kube_node:children]\netcd\n"}, "e", 22),
+    "group_vars/all over inline groups": (
+        {"hosts": TWO_GROUPS, "group_vars/all.json": '{"ansible_user": "j"}'},
+        "j",
+        22,
+    ),
+    "backups are ignored": (
+        {
+            "hosts": ONE,
+            "hosts.orig": "[etcd]\nh ansible_user=old\n",
+            "group_vars/all.yml": "ansible_user: now",
+            "group_vars/all.zold.yml": "ansible_user: old",
+        },
+        "now",
+        22,
+    ),
+    "later files win": (
+        {"1.ini": "[etcd]\nh ansible_user=a\n", "2.yml": "all: {hosts: {h: {ansible_user: b}}}"},
+        "b",
+        22,
+    ),
+    "plain reference": (
+        {"hosts": ONE, "group_vars/etcd": "ansible_user: '{{ admin }}'\nadmin: ops"},
+        "ops",
+        22,
+    ),
+}
+
+
+@pytest.mark.parametrize("case", PRECEDENCE)
+def test_inventory_directory_follows_ansible_precedence(tmp_path: Path, case: str) -> None:
+    files, user, port = PRECEDENCE[case]
+    found = login.of(write_inventory(tmp_path, files), login.Login())
+    assert (found.user, found.port) == (user, port)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "error"),
+    [
+        ("host_vars/h", "ansible_user: !vault x", "user is encrypted.*--ssh-user"),
+        ("host_vars/h", "ansible_port: '{{ p | default(22) }}'", "templates.*--ssh-port"),
+        ("host_vars/h", "ansible_ssh_common_args: '{{ proxy }}'", "templates.*--jump"),
+        ("host_vars/h", "ansible_private_key_file: '{{ keys }}/id'", "templated.*--ssh-key"),
+        ("host_vars/h", VAULT, "which is encrypted: give --ssh-user"),
+        ("more", VAULT, "encrypted with Ansible Vault"),
+        ("aws_ec2.yml", "plugin: amazon.aws.aws_ec2", "dynamic inventory"),
+        ("more", "n[0:99999999999]", "more than"),
+        ("more", "n[0:99999999999][2:1]", "ends before it starts"),
+    ],
+)
+def test_unresolvable_inventory_is_rejected(
+    tmp_path: Path, name: str, text: str, error: str
+) -> None:
+    with pytest.raises(ConfigError, match=error):
+        login.of(write_inventory(tmp_path, {"hosts": ONE, name: text}), login.Login())
+
+
+def test_encrypted_variable_file_is_reported_but_does_not_block(tmp_path: Path) -> None:
+    files = {"hosts": "h ansible_user=ops", "group_vars/all/vault.yml": VAULT}
+    found = login.of(write_inventory(tmp_path, files), login.Login())
+    assert (found.user, found.encrypted) == ("ops", (f"{tmp_path}/group_vars/all/vault.yml",))

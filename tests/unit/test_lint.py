@@ -347,6 +347,31 @@ def test_broken_yaml_without_a_kind_is_not_read(text: bytes, line: int) -> None:
     assert abs(unread.line - line) <= 1
 
 
+ENC = "ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]"
+
+
+@pytest.mark.parametrize(
+    ("text", "tool"),
+    [
+        (b"\0GITCRYPT\0\x8f\n---\n\0", "git-crypt"),
+        ("$ANSIBLE_VAULT;1.2;AES256;prod\n3038\n", "Ansible Vault"),
+        (f"apiVersion: {ENC}\nkind: {ENC}\nsops:\n    mac: {ENC}\n", "SOPS"),
+        (f'{{"apiVersion": "{ENC}", "kind": "{ENC}", "sops": {{"mac": "{ENC}"}}}}', "SOPS"),
+        (f'{{\n\t"data": "{ENC}",\n\t"sops": {{\n\t\t"mac": "{ENC}"\n\t}}\n}}', "SOPS"),
+    ],
+    ids=["git-crypt", "vault", "sops-yaml", "sops-json", "sops-binary"],
+)
+def test_encrypted_file_is_reported_with_its_tool(text: str | bytes, tool: str) -> None:
+    (unread,) = linted(text).not_read
+    assert unread.why.startswith(f"is encrypted with {tool}")
+
+
+def test_partly_encrypted_sops_file_is_checked_and_noted() -> None:
+    linter = linted(f"{CRONJOB}data: {{a: '{ENC}'}}\nsops:\n    mac: {ENC}\n")
+    assert ([f.rule for f in linter.findings], linter.not_read) == (["api-removed"], [])
+    assert "encrypted with SOPS" in linter.notes[0]
+
+
 @pytest.mark.parametrize(
     ("text", "line", "why"),
     [

@@ -1,27 +1,67 @@
-"""YAML (or JSON) files of pawl's own formats, read strictly: one document, no key twice, and a day
-such as 2027-01-31 stays text, whether it is in quotes or not."""
+"""Read YAML and JSON files.
+
+pawl's own formats are read strictly: one document, no duplicate keys, and numbers as in YAML 1.2
+(`0600` is 600, `1:30` is a string). A date such as 2027-01-31 is a string, quoted or not.
+"""
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import yaml
 
+from pawl.model.encrypted import encryption_notice
 from pawl.model.errors import ConfigError
 
 _TIMESTAMP = "tag:yaml.org,2002:timestamp"
+_INT, _FLOAT = "tag:yaml.org,2002:int", "tag:yaml.org,2002:float"
+_NUMBERS = {
+    _INT: re.compile(r"(?:[-+]?[0-9]+|0o[0-7]+|0x[0-9a-fA-F]+)$"),
+    _FLOAT: re.compile(
+        r"(?:[-+]?(?:\.[0-9]+|[0-9]+\.[0-9]*)(?:[eE][-+]?[0-9]+)?"
+        r"|[-+]?\.(?:inf|Inf|INF)|\.(?:nan|NaN|NAN))$"
+    ),
+}
+"""From the YAML 1.2 core schema (section 10.3.2). An exponent needs a decimal point, because
+`12e45` may be an abbreviated digest."""
+VAULTED = "<encrypted with Ansible Vault>"
+"""The placeholder for a `!vault` value."""
 DEEPEST = 200
 """Levels of a document. A pod's manifest has about ten."""
 
 
-def read(path: Path, *, tags: bool = False) -> Any:
-    """Return the document of a file; raise ConfigError with the file and the line. With `tags`, a
-    value with a tag of its program (`!vault`) is "", and not a mistake."""
+@contextmanager
+def invalid_values_as_errors(path: Path) -> Iterator[None]:
+    """Raise ConfigError where the standard library rejects a value that came from `path`.
+
+    Examples are an overlong file name, an unknown `~user`, and a malformed URL.
+    """
+    try:
+        yield
+    except (OSError, ValueError, OverflowError) as error:
+        raise ConfigError(str(path), [f"contains an invalid value: {error!s:.300}"]) from error
+
+
+def read(path: Path, *, ansible: bool = False) -> Any:
+    """Return the document in a file.
+
+    Args:
+        path: The file.
+        ansible: Read it as Ansible does: YAML 1.1, duplicate keys and Ansible's tags are allowed.
+
+    Raises:
+        ConfigError: The file is unreadable, encrypted or invalid.
+    """
     try:
         data = path.read_bytes()
+        if encrypted := encryption_notice(data):
+            raise ConfigError(str(path), [encrypted])
         demand_shallow(data)
-        return yaml.load(data, Loader=_Tagged if tags else _Loader)
+        return yaml.load(data, Loader=_AnsibleLoader if ansible else _Loader)
     except OSError as error:
         raise ConfigError(str(path), [f"cannot be read: {error.strerror}"]) from error
     except (yaml.YAMLError, RecursionError) as error:
@@ -62,19 +102,37 @@ def _told(error: yaml.YAMLError | RecursionError) -> str:
             return str(error)
 
 
-class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """Refuses what YAML would silently take: of a key given twice, the last."""
+class _BaseLoader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
+    """Raises only `yaml.YAMLError` for invalid input."""
 
-    yaml_implicit_resolvers = {  # noqa: RUF012 (PyYAML's own way)
-        first: [(tag, pattern) for tag, pattern in resolvers if tag != _TIMESTAMP]
-        for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
-    }
+    def construct_object(self, node: Any, deep: bool = False) -> Any:
+        try:
+            return super().construct_object(node, deep=deep)
+        except (ValueError, LookupError, AttributeError, TypeError) as error:
+            # PyYAML's constructors do not validate their input: `!!bool x`, `!!int ""`.
+            raise _mistake(
+                f"the value is not a valid {node.tag.rpartition(':')[2]}", node
+            ) from error
 
     def construct_document(self, node: Any) -> Any:
         """Make each part whole before the next: one that holds itself by an alias is refused then,
         where whoever reads it would go round for ever."""
         self.deep_construct = True
         return super().construct_document(node)
+
+
+class _Loader(_BaseLoader):
+    """The loader for pawl's own formats."""
+
+    yaml_implicit_resolvers = {  # noqa: RUF012 (PyYAML's own way)
+        first: [(tag, pattern) for tag, pattern in resolvers if tag not in (_TIMESTAMP, *_NUMBERS)]
+        + [*_NUMBERS.items()]
+        for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
+    }
+
+    def construct_integer(self, node: Any) -> int:
+        text = self.construct_scalar(node)
+        return int(text, 0 if text.startswith(("0o", "0x")) else 10)
 
     def construct_mapping(self, node: Any, deep: bool = False) -> dict[Any, Any]:
         seen: set[str] = set()
@@ -88,11 +146,15 @@ class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[mi
         return mapping
 
 
-class _Tagged(_Loader):
-    pass
+class _AnsibleLoader(_BaseLoader):
+    def construct_tagged(self, tag: str, node: Any) -> str:
+        if tag.startswith("vault"):
+            return VAULTED
+        return node.value if isinstance(node.value, str) else ""
 
 
-_Tagged.add_multi_constructor("!", lambda *_: "")
+_Loader.add_constructor(_INT, _Loader.construct_integer)
+_AnsibleLoader.add_multi_constructor("!", _AnsibleLoader.construct_tagged)
 
 
 def _mistake(what: str, node: yaml.Node) -> yaml.YAMLError:

@@ -12,7 +12,7 @@ import msgspec
 from pawl.adapters.config import semantics, structure
 from pawl.adapters.config.known import load_known
 from pawl.adapters.config.load import load_config
-from pawl.adapters.yaml_file import read
+from pawl.adapters.yaml_file import invalid_values_as_errors, read
 from pawl.model.errors import ConfigError
 from pawl.model.settings.fleet import Fleet
 
@@ -20,7 +20,11 @@ from pawl.model.settings.fleet import Fleet
 def load_fleet(path: Path) -> Fleet:
     """Return what a fleet.yaml says, its clusters as the absolute paths of their files. A pawl.yaml
     is a fleet of one. Raises ConfigError with one sentence for each mistake."""
-    data = read(path)
+    with invalid_values_as_errors(path):
+        return _parse_fleet(read(path), path)
+
+
+def _parse_fleet(data: object, path: Path) -> Fleet:
     if isinstance(data, dict) and "cluster" in data:
         page = load_config(path, offline=True).page
         return Fleet(clusters=(str(path.resolve()),), page=page)

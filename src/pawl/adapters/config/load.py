@@ -9,7 +9,7 @@ import msgspec
 
 from pawl.adapters.config import local_checks, semantics, structure
 from pawl.adapters.config.renamed import check_name
-from pawl.adapters.yaml_file import read
+from pawl.adapters.yaml_file import invalid_values_as_errors, read
 from pawl.measure.catalog import CATALOG
 from pawl.measure.gates import effective
 from pawl.model.errors import ConfigError
@@ -20,8 +20,9 @@ from pawl.model.settings.metrics import GateConfig
 def load_config(path: Path, *, offline: bool = False) -> Config:
     """Read and check the file. `offline`: for who touches no cluster, so that neither credentials
     nor names that resolve are asked for. Raises ConfigError with one sentence for each mistake."""
-    config = parse_config(read(path), path, offline=offline)
-    check_name(config, path)
+    with invalid_values_as_errors(path):
+        config = parse_config(read(path), path, offline=offline)
+        check_name(config, path)
     return config
 
 

@@ -40,7 +40,10 @@ _WORKLOAD = re.compile(r"[a-z0-9-]+/(DaemonSet|Deployment|StatefulSet)/[a-z0-9][
 
 def resolved(base: Path, given: str) -> Path:
     """`given` as an absolute path: "~" is the user's home, relative is beside the file."""
-    return Path(base, Path(given).expanduser())
+    try:
+        return Path(base, Path(given).expanduser())
+    except RuntimeError as error:
+        raise ValueError(f"the home directory in `{given}` belongs to no known user") from error
 
 
 def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:

@@ -106,8 +106,10 @@ def init(
     base = Path.cwd() if printed else output.parent.resolve()
     outside = ""
     if inventory is not None:
-        given = login.Login(user=ssh_user, port=ssh_port or 0, jump=jump)
-        told = login.of(inventory, given, config=ssh_config is not None)
+        given = login.Login(user=ssh_user, port=ssh_port or 0, jump=jump, key=str(ssh_key or ""))
+        told = login.of(inventory, given, config=ssh_config is not None, agent=ssh_agent)
+        for file in told.encrypted:
+            print(f"warning: {file} is encrypted; its variables are ignored.", file=sys.stderr)
         ssh_user, ssh_port, jump = told.user or user(), told.port, told.jump
         if told.key and not (ssh_agent or ssh_config):
             ssh_key = ssh_key or Path(told.key)

@@ -53,6 +53,7 @@ class Files(ABC):
         self._opened: list[str] = []
         self._installers: dict[str, None] = {}
         self._excluded = 0
+        self._partly_encrypted: list[str] = []
 
     @abstractmethod
     def data(self, data: bytes, path: str) -> None:
@@ -231,6 +232,11 @@ class Files(ABC):
             out.append(
                 f"{names}: patches, charts and remote resources are only in what it builds: "
                 f"kustomize build {directory} | {self.pipe}"
+            )
+        unread = {entry.path for entry in self.not_read}
+        if encrypted := [p for p in map(shown, self._partly_encrypted) if p not in unread]:
+            out.append(
+                f"{some(encrypted, 3)}: encrypted with SOPS; encrypted values were not checked"
             )
         if self._excluded:
             out.append(f"{self._excluded} files and directories were left out by --exclude")

@@ -20,6 +20,7 @@ from pawl.compat.adapters.manifests.trees import (
 from pawl.compat.lint.judge import listed
 from pawl.compat.lint.node import Node
 from pawl.compat.lint.peek import Chunk, Lines, Peek, blank, peek, split
+from pawl.model.encrypted import encryption_notice
 
 _TEMPLATE = re.compile(rb"\{\{")
 _BY_CHART = {
@@ -55,6 +56,8 @@ class Streams(Files):
         except Unparsable as error:
             self._unread(path, str(error), error.line)
             return
+        if b"ENC[" in data and encryption_notice(data):
+            self._partly_encrypted.append(path)
         if data.lstrip()[:1] in (b"{", b"["):
             self._json(data, path)
         else:

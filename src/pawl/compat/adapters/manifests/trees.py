@@ -14,6 +14,7 @@ from pawl.adapters.yaml_file import no_text
 from pawl.compat.adapters.manifests.yaml_tree import Tree, UnknownAlias
 from pawl.compat.lint.node import Node, extent, plain
 from pawl.compat.lint.peek import Lines
+from pawl.model.encrypted import SOPS_NOTICE, encryption_notice
 
 T = TypeVar("T")
 
@@ -37,6 +38,9 @@ def utf8(data: bytes) -> bytes:
 
     UTF-16 is accepted, because `>` in Windows PowerShell writes it.
     """
+    # A SOPS file whose apiVersion and kind are readable can still be checked.
+    if encrypted := encryption_notice(data, partial=_is_opaque(data)):
+        raise Unparsable(encrypted, 1)
     if data.startswith(_POINTER):
         raise Unparsable("is a pointer of Git LFS, not the file itself: git lfs pull", 1)
     if not data.startswith(_UTF16):
@@ -45,6 +49,11 @@ def utf8(data: bytes) -> bytes:
         return data.decode("utf-16").encode()
     except UnicodeDecodeError as error:
         raise Unparsable("is not UTF-16, though it begins so", 1) from error
+
+
+def _is_opaque(data: bytes) -> bool:
+    """Return whether SOPS may have encrypted the file as a whole (`--input-type binary`)."""
+    return re.match(rb'\s*\{\s*"data"\s*:\s*"ENC\[', data) is not None
 
 
 def is_text(data: bytes) -> bool:
@@ -62,7 +71,7 @@ def closed(node: Node) -> str:
     if any(v == {} or (isinstance(v, str) and ("{{" in v or "${" in v)) for v in told):
         return "is a template"
     if any(isinstance(v, str) and v.startswith("ENC[") for v in told):
-        return "is encrypted: give what it is when decrypted (sops decrypt)"
+        return SOPS_NOTICE
     return ""
 
 
