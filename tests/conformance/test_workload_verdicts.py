@@ -237,3 +237,23 @@ async def test_large_empty_dir_needs_consent_in_place(tmp_path: Path) -> None:
     volumes = [{"name": "scratch", "emptyDir": {"sizeLimit": "50Gi"}}]
     found = await verdicts(tmp_path, stateful_set(NODES, volumes=volumes))
     assert severities(found.plan, "PAWL-W106") == ["blocker"]
+
+
+@pytest.mark.parametrize(("path", "expected"), [("/srv/db", ["warning"]), ("/var/log", [])])
+async def test_host_path_warns_in_place_only_if_it_can_hold_data(
+    tmp_path: Path, path: str, expected: list[str]
+) -> None:
+    volumes = [{"name": "host", "hostPath": {"path": path}}]
+    found = await verdicts(tmp_path, stateful_set(NODES, volumes=volumes))
+    assert severities(found.plan, "PAWL-W106") == expected
+
+
+@pytest.mark.parametrize(("ordinal", "code"), [(0, "PAWL-W122"), (2, "PAWL-W003")])
+async def test_broken_stateful_set_warns_if_later_pods_cannot_restart(
+    tmp_path: Path, ordinal: int, code: str
+) -> None:
+    controller, *members = stateful_set(NODES)
+    controller["status"]["readyReplicas"] = 2
+    members[ordinal] = pods("StatefulSet", NODES, ready=False)[ordinal]
+    found = await verdicts(tmp_path, [controller, *members])
+    assert [(f.code, f.severity) for f in found.plan] == [(code, "warning")]

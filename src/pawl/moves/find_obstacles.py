@@ -18,6 +18,8 @@ from pawl.workloads.surroundings import Method, Surroundings
 LARGE_SCRATCH = 10 << 30
 """Bytes of an emptyDir from which its loss is a person's decision: temporary files and caches are
 given some GiB by habit, where the container's own files are read-only."""
+SYSTEM_PATHS = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/log/", "/var/run/")
+"""Host directories that every node has and that hold no application data."""
 JOB_TRACKING = "batch.kubernetes.io/job-tracking"
 """The Job controller's own finalizer, which it takes away itself."""
 
@@ -313,6 +315,40 @@ def _host_paths(c: Controller, moving: Sequence[Pod], around: Surroundings) -> I
         )
 
 
+def _host_data(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
+    """Find hostPath data that a pod leaves behind when an in-place upgrade moves it."""
+    s = _shape(c, moving)
+    paths = [p for p in s.host_paths if p != "/" and not f"{p}/".startswith(SYSTEM_PATHS)]
+    unbound = not (s.node_selector or s.node_terms or c.pinned or operator_of(c))
+    if around.in_place and moving and paths and unbound and c.kind not in ("Job", "Pod"):
+        yield Obstacle(
+            code="W106",
+            workload=c.key,
+            message=f"mounts the hostPath {', '.join(paths)}. The drain moves its pod to another "
+            "node, where that directory has different contents.",
+            remedy="If the pod stores data there, bind it to its node with a nodeSelector.",
+            severity=Severity.WARNING,
+        )
+
+
+def of_start_order(
+    c: Controller, moving: Sequence[Pod], every: Sequence[Pod]
+) -> Iterable[Obstacle]:
+    """Find healthy StatefulSet pods that are not recreated while a lower ordinal is not Ready."""
+    if c.kind != "StatefulSet" or not c.ordered:
+        return
+    first = min((p for p in every if not p.ready), key=lambda p: p.ordinal, default=None)
+    if first and any(p.ready and p.ordinal > first.ordinal for p in moving):
+        yield Obstacle(
+            code="W122",
+            workload=c.key,
+            message=f"starts its pods in order, and pod {first.name} is not Ready. An evicted pod "
+            "with a higher ordinal is not recreated until that changes, and the run then pauses.",
+            remedy=f"Fix pod {first.key} before the upgrade.",
+            severity=Severity.WARNING,
+        )
+
+
 def _scheduler(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
     name = _shape(c, moving).scheduler
     if name != "default-scheduler":
@@ -325,7 +361,16 @@ def _scheduler(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterabl
         )
 
 
-_OF_PODS = (_asks_to_stay, _finalizers, _grace, _claims, _scratch, _host_paths, _scheduler)
+_OF_PODS = (
+    _asks_to_stay,
+    _finalizers,
+    _grace,
+    _claims,
+    _scratch,
+    _host_paths,
+    _host_data,
+    _scheduler,
+)
 
 
 def _shape(c: Controller, moving: Sequence[Pod]) -> Shape:

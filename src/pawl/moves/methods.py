@@ -27,6 +27,7 @@ from pawl.moves.find_obstacles import (
     of_budget,
     of_operator,
     of_pods,
+    of_start_order,
     of_two_budgets,
 )
 from pawl.moves.obstacles import Obstacle, Resolution
@@ -106,6 +107,7 @@ def decide(
             if found.resolution and found.resolution not in resolutions:
                 resolutions.append(found.resolution)
     obstacles += of_two_budgets(moving, around, surging)
+    obstacles += of_start_order(c, moving, every)
     at_once = _at_once(c, surging, moving, around, resolutions)
     if method == "evict":
         notes.append(_dip(every, at_once))

@@ -47,6 +47,7 @@ CODES: dict[str, str] = {
     "W119": "nothing tells when a new pod serves",
     "W120": "a scheduler that cannot be simulated",
     "W121": "a pod is down until its node is upgraded",
+    "W122": "a broken StatefulSet pod keeps later pods from restarting",
 }
 """Codes of `pawl workloads`, each described in docs/workloads.md."""
 DEGRADED_REMEDY = "Fix it, or leave it as it is: the run does not wait for these pods."

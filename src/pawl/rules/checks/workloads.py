@@ -203,7 +203,7 @@ def _reported_elsewhere(facts: Facts, workload: str) -> bool:
         return True  # PAWL-N012
     if facts.moves is None:
         return False
-    if any(o.code == "W103" and o.workload == workload for o in facts.moves.others):
+    if any(o.code in ("W103", "W122") and o.workload == workload for o in facts.moves.others):
         return True
     scan = facts.evidence.scan if facts.evidence else ()
     backends = {w.service for w in facts.state.webhooks if not w.nodes}
