@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import datetime
 import ipaddress
 from pathlib import Path
@@ -114,3 +115,31 @@ class Authority:
     @staticmethod
     def _write(path: Path, certificate: x509.Certificate) -> None:
         path.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
+
+
+class Credential:
+    """A key and a certificate that expires in `days`, of a total `lifetime`."""
+
+    def __init__(
+        self, name: str, issuer: Credential | None = None, days: int = 300, lifetime: int = 365
+    ) -> None:
+        self.private = ec.generate_private_key(ec.SECP256R1())
+        self.name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
+        end, signer = (
+            datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days),
+            issuer or self,
+        )
+        start = end - datetime.timedelta(days=lifetime)
+        builder = x509.CertificateBuilder(
+            signer.name, self.name, self.private.public_key(), 1, start, end
+        )
+        pem = serialization.Encoding.PEM
+        self.certificate = builder.sign(signer.private, hashes.SHA256()).public_bytes(pem).decode()
+        self.key = self.private.private_bytes(
+            pem, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
+        ).decode()
+        self.both = self.certificate + self.key
+
+
+def encoded(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()

@@ -812,7 +812,7 @@ async def test_facts_of_a_host(
     again = await reader.read(H1, old)
     assert again.disk_free == {"/": 7}, "what lasts is not read each time"
     assert again.processor == host.processor
-    again = await reader.read(H1, old, disks=True)
+    again = await reader.read(H1)
     assert (again.disk_free.keys(), again.certificates) == (
         host.disk_free.keys(),
         host.certificates,
@@ -879,6 +879,8 @@ async def test_a_control_plane_tells_which_api_server_its_controllers_ask(
     (tmp_path / "kube-controller-manager.yaml").write_text(
         "spec:\n  containers:\n  - name: kube-controller-manager\n    image: k/cm:v1.36.0\n"
         f"    command:\n    - kube-controller-manager\n    - --kubeconfig={named}\n"
+        f"    volumeMounts: [{{name: conf, mountPath: {named}}}]\n"
+        f"  volumes: [{{name: conf, hostPath: {{path: {named}}}}}]\n"
     )
     systemd.says("running", kubelet="active")
     layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path))
@@ -890,7 +892,7 @@ async def test_a_control_plane_tells_which_api_server_its_controllers_ask(
     assert again.asks == host.asks
 
 
-async def test_a_file_that_a_pod_has_from_another_place_is_not_missing(
+async def test_missing_file_of_a_pod_is_named_by_its_host_path(
     server: SshConfig, connections: Connections, systemd: Systemd, tmp_path: Path
 ) -> None:
     """A volume may show a file of the host under another path, where the host has none."""
@@ -910,7 +912,7 @@ async def test_a_file_that_a_pod_has_from_another_place_is_not_missing(
     reader = HostReader(connections, layout, "/nonexistent", 5.0)
     host = await reader.read(msgspec.structs.replace(H1, roles=("control-plane",)))
     gone = {path for path, by in host.missing.items() if by == "kube-scheduler"}
-    assert gone == {f"{tmp_path}/pki/ca.crt"}
+    assert gone == {f"{tmp_path}/pki/ca.crt", "/srv/certs/scheduler.crt"}
 
 
 async def test_a_host_that_goes_down_tells_nothing_of_its_units(

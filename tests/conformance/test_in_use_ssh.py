@@ -188,6 +188,20 @@ async def test_static_pods_of_another_directory_and_their_files_are_read_on_the_
     assert "not on the host" in unread["/image/k (exec plugin of kube-scheduler)"]
 
 
+async def test_entries_that_the_kubelet_skips_are_not_unread(
+    connections: Connections, tmp_path: Path
+) -> None:
+    (tmp_path / "kubelet.env").write_text(f"FLAGS=--pod-manifest-path={tmp_path}/pods\n")
+    pods = tmp_path / "pods"
+    (pods / "old").mkdir(parents=True)
+    (pods / "backup.tar.gz").write_bytes(b"\x1f\x8b\0" * 100_000)
+    (pods / "dangling.yaml").symlink_to("/nowhere")
+    for name in ("README", ".kube-apiserver.yaml.swp", "kube-scheduler.yaml"):
+        (pods / name).write_text("containers: [\n")
+    use = (await read(connections, tmp_path)).use
+    assert [u.source for u in use.unread] == [f"{pods}/kube-scheduler.yaml"]
+
+
 async def test_a_file_that_would_take_for_ever_is_named(
     connections: Connections, tmp_path: Path
 ) -> None:

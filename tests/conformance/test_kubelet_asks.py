@@ -25,7 +25,7 @@ def test_the_server_of_its_kubeconfig_is_told(tmp_path: Path) -> None:
     flags.write_text(
         f'# KUBELET_ARGS="--kubeconfig={tmp_path}/old.conf --tls-cert-file={tmp_path}/old.crt"\n'
         'KUBELET_ARGS="--bootstrap-kubeconfig=/nowhere \\\n'
-        f'--config=/nowhere \\\n--kubeconfig={kubeconfig}\\\n\t--v=2 \\\n "\n'
+        f'--root-dir=/nowhere \\\n--kubeconfig={kubeconfig}\\\n\t--v=2 \\\n "\n'
     )
     way = ProgramConfig(file="/nowhere/kubelet", flags=str(flags), variable="KUBELET_ARGS")
     layout = LayoutConfig(kind="kubeadm", programs={"kubelet": way}, epoch=f"{tmp_path}/epoch")

@@ -5,9 +5,12 @@ from __future__ import annotations
 import json
 import time
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+import yaml
 from failed_requests import failed_requests
 from faulty import Cluster
 from pawl_process import Event, Pawl, PawlRun
@@ -16,6 +19,7 @@ from test_lab import all_serve, ssh
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.releases import RELEASES
 from support_binaries import binaries
+from support_pki import Credential, encoded
 
 KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
 STATIC = {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"}
@@ -55,6 +59,56 @@ def test_the_next_minor_is_installed_and_pulled_as_on_any_host(kubeadm_lab: Lab)
     image = "registry.k8s.io/kube-apiserver:v1.37.0"
     ssh(kubeadm_lab, "worker-1", "crictl", "pull", image)
     assert image in ssh(kubeadm_lab, "worker-1", "crictl", "images", "-o", "json")
+
+
+KUBELET_CONF = "/etc/kubernetes/kubelet.conf"
+
+
+@contextmanager
+def expired_kubelet_certificate(cluster: Cluster, machine: str) -> Iterator[None]:
+    """Embed an expired certificate in kubelet.conf, which a running kubelet does not read again."""
+    expired = Credential(f"system:node:{machine}", days=-40)
+    document = yaml.safe_load(cluster.ssh(machine, "cat", KUBELET_CONF))
+    document["users"][0]["user"] = {
+        "client-certificate-data": encoded(expired.certificate),
+        "client-key-data": encoded(expired.key),
+    }
+    cluster.ssh(machine, "cp", "-p", KUBELET_CONF, "/root/kubelet.conf")
+    try:
+        cluster.write(machine, KUBELET_CONF, yaml.safe_dump(document), "600")
+        yield
+    finally:
+        cluster.ssh(machine, "mv", "/root/kubelet.conf", KUBELET_CONF)
+
+
+def test_plan_rejects_expired_kubelet_certificate(kubeadm_lab: Lab, tmp_path: Path) -> None:
+    cluster = Cluster(kubeadm_lab, tmp_path)
+    pawl = cluster.operator()
+    for host in pawl.whole()["hosts"]:
+        assert (host["startup_problems"], host["missing"]) == ([], {})
+        rotated = [c["subject"] for c in host["certificates"] if c["rotated"]]
+        assert "load-balancer" in host["roles"] or f"CN=system:node:{host['name']}" in rotated[0]
+    with expired_kubelet_certificate(cluster, "worker-1"):
+        refused = pawl.once(lambda done: done.returncode != 3, "plan", "--to", "1.37.0")
+    assert refused.returncode == 2
+    output = " ".join((refused.stdout + refused.stderr).split())
+    assert f"PAWL-H003 certificate {KUBELET_CONF} on worker-1" in output
+
+
+def test_certificate_broken_after_approval_stops_the_run_before_any_stop(
+    kubeadm_lab: Lab, tmp_path: Path
+) -> None:
+    cluster = Cluster(kubeadm_lab, tmp_path)
+    pawl = cluster.operator()
+    pawl.plan("--to", "1.37.0", approve=("plan",))
+    started = cluster.since("cp-2", "kubelet")
+    with expired_kubelet_certificate(cluster, "cp-2"):
+        run = PawlRun(pawl, "--no-probe", "--no-wait")
+        assert run.finish() == 1, run.said()
+    pawl("abort")
+    assert f"PAWL-H003 certificate {KUBELET_CONF} on cp-2" in run.why()
+    assert run.done("stop", "switch", "cordon", "drain-balancer") == []
+    assert cluster.since("cp-2", "kubelet") == started
 
 
 AGENT = """\

@@ -28,6 +28,7 @@ from pawl.model.facts.cluster import (
     Workload,
 )
 from pawl.model.facts.etcd_settings import EtcdSettings, Setting
+from pawl.model.facts.startup import KubeletIdentity, ProblemKind, StartupProblem
 from pawl.model.findings import Severity
 from pawl.model.plan import Target
 from pawl.model.settings.add_ons import AddOnConfig
@@ -72,6 +73,11 @@ def server(**changes: object) -> Callable[[], ClusterState]:
         return replace(s, api_servers=(replace(first, **changes), *rest))
 
     return make
+
+
+def startup_problem(kind: ProblemKind, component: str = "kubelet") -> Callable[[], ClusterState]:
+    problem = StartupProblem(component=component, kind=kind, path="/a", detail="is broken")
+    return host("worker-1" if component == "kubelet" else "cp-1", startup_problems=(problem,))
 
 
 def host(name: str, **changes: object) -> Callable[[], ClusterState]:
@@ -311,6 +317,12 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         ),
         GOAL,
     ),
+    ("H020", B, startup_problem("invalid"), GOAL),
+    ("H021", B, host("worker-1", kubelet_identity=KubeletIdentity(node_name="other")), GOAL),
+    ("H022", B, startup_problem("swap"), GOAL),
+    ("H022", W, startup_problem("swap"), replace(GOAL, only=("etcd",))),
+    ("H023", B, startup_problem("checkpoint"), GOAL),
+    ("H024", B, startup_problem("manifest", "kube-apiserver"), GOAL),
     ("H004", B, host("etcd-1", disk_free={"/": 1_000_000}), GOAL),
     ("H005", B, host("cp-1", clock_offset=-4.0), GOAL),
     ("H006", W, host("cp-1", clock_offset=None), GOAL),

@@ -26,7 +26,7 @@ class Handshakes:
     def __init__(self) -> None:
         self.now = self.most = 0
 
-    async def read(self, host: HostConfig, known: Host | None = None, *, disks: bool) -> Host:
+    async def read(self, host: HostConfig, known: Host | None = None) -> Host:
         self.now += 1
         self.most = max(self.most, self.now)
         await asyncio.sleep(0.05 * self.now)

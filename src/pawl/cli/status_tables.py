@@ -77,9 +77,13 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
         for disk, free in h.disk_free.items():
             if free < limits.disk_free_bytes:
                 yield f"host {h.name}", f"{size(free)} free on {disk}"
+        for path, component in h.missing.items():
+            yield f"host {h.name}", f"{component} needs {path}, which does not exist"
+        for problem in h.startup_problems:
+            yield f"host {h.name}", f"{problem.component}, {problem.path}: {problem.detail}"
         for certificate in h.certificates:
             days = (certificate.not_after - state.taken_at) / DAY
-            if days < limits.certificate_days:
+            if certificate.needs_renewal(state.taken_at, limits.certificate_days):
                 yield (
                     f"host {h.name}",
                     f"certificate {certificate.where} ({certificate.subject}) "
@@ -158,7 +162,7 @@ def _layers(state: ClusterState) -> Iterator[Table]:
     yield nodes
     hosts = _table("Hosts", "host", "roles", "runs", "cgroup", "clock", "least free", "next expiry")
     for h in state.hosts:
-        expiry = min((c.not_after for c in h.certificates), default=None)
+        expiry = min((c.not_after for c in h.certificates if c.expiry != "harmless"), default=None)
         offset = h.clock_offset
         hosts.add_row(
             h.name if h.reachable else f"{h.name} (silent)",

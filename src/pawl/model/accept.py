@@ -23,6 +23,7 @@ from pawl.model.findings import Finding, Severity
 GUARDS = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
 WAIVABLE_GUARDS = (
     "PAWL-H019",
+    "PAWL-H023",
     "PAWL-C010",
     "PAWL-W000",
     "PAWL-W003",

@@ -6,9 +6,9 @@ from typing import Literal, Protocol
 
 from pawl.model.facts.cluster import ClusterState
 
-Part = Literal["machines", "etcd", "api", "nodes", "balancer", "disks"]
-"""What a refresh may read beside the hosts that it is given by name. `disks`: the free space of
-those hosts, which else stays as it was when all was read."""
+Part = Literal["machines", "etcd", "api", "nodes", "balancer", "startup"]
+"""What a refresh may read in addition to the named hosts. `startup`: the free disk space,
+certificates and other startup inputs of those hosts, which are otherwise reused."""
 EVERYTHING: frozenset[Part] = frozenset({"machines", "etcd", "api", "nodes", "balancer"})
 
 

@@ -7,6 +7,7 @@ Apply this after waivers, so that a waived cause never hides a blocker.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
@@ -20,6 +21,8 @@ OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", 
 """Findings that report an outage on one machine. An earlier one can cause any later one."""
 REJECTED_SETTINGS = {f"PAWL-{c}" for c in ("U001", "U002", "U003", "U004", "U005", "U011", "E012")}
 """Findings from the release data that the target binary also reports, as PAWL-C010."""
+BROKEN_FILES = ("PAWL-H014", "PAWL-H020")
+"""Findings about a missing or invalid file, which also makes it unreadable (PAWL-U012)."""
 
 
 def root_causes(
@@ -39,6 +42,12 @@ def root_causes(
     rejected = {(f.subject, f.where) for f in remaining if f.code in REJECTED_SETTINGS}
     remaining = [
         f for f in remaining if f.code != "PAWL-C010" or (f.subject, f.where) not in rejected
+    ]
+    broken_files = {f.subject for f in remaining if f.code in BROKEN_FILES}
+    remaining = [
+        f
+        for f in remaining
+        if f.code != UNREAD_CONFIGURATION or re.sub(r" \(.*\)", "", f.subject) not in broken_files
     ]
     hosts = {n.name: n.host or n.name for n in state.nodes}
     hosts |= {m.name: m.host for m in state.members} | {h.name: h.name for h in state.hosts}

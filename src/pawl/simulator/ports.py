@@ -78,7 +78,7 @@ class SimObserver(SimPort):
         known = {h.name: h for h in state.hosts}
 
         def anew(host: Host) -> Host:
-            if "disks" in parts or host.name not in known:
+            if "startup" in parts or host.name not in known:
                 return host
             lasts = known[host.name]
             return msgspec.structs.replace(

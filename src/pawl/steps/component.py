@@ -31,8 +31,7 @@ from pawl.model.facts.cluster import ClusterState, Host
 from pawl.model.graceful_stop import GracefulStop
 from pawl.ports.hosts import Release
 from pawl.ports.observer import Part
-from pawl.rules.checks.hosts import would_not_come_back
-from pawl.steps import programs, staging, startup_failure
+from pawl.steps import programs, staging, startup, startup_failure
 from pawl.steps.reachability import reachable, silent
 from pawl.steps.startup_failure import CRASHES
 
@@ -192,25 +191,9 @@ async def _prepared(ctx: Context, swap: Swap) -> None:
     await staging.lay_again(ctx, swap.place(swap.target))
     if _has_way_back(ctx, swap):
         await staging.lay_again(ctx, swap.place(swap.source))
-    await _would_come_back(ctx, swap.host)
+    await startup.require_restartable(ctx, swap.host)
     if ctx.tools.runtime.comes_as(swap.component) == "packages":
         await _nobody_installs(ctx, swap.host)
-
-
-async def _would_come_back(ctx: Context, name: str) -> None:
-    """Fail if something on the host would keep the component from starting again.
-
-    The run may have begun days ago. Nothing has been stopped yet, and findings that the plan waives
-    do not count.
-    """
-    state = await ctx.look(name, parts=frozenset({"disks"}))
-    host = state.host(name)
-    if host is None or not host.reachable:
-        return  # what is done to it next will tell
-    waived = {(f.code, f.subject) for f in ctx.plan.findings if f.waived}
-    found = would_not_come_back(host, state, ctx.plan.target, ctx.tools.config)
-    if left := [f.sentence() for f in found if (f.code, f.subject) not in waived]:
-        raise StepFailed(f"{' '.join(left)} Nothing was stopped on {name}. Then: pawl resume.")
 
 
 async def _nobody_installs(ctx: Context, host: str) -> None:

@@ -29,6 +29,7 @@ from pawl.steps import (
     nodes,
     programs,
     staging,
+    startup,
 )
 from pawl.steps.executors import performs
 from pawl.steps.node_marks import NODES
@@ -44,6 +45,7 @@ async def swap_control_plane_node(action: SwapControlPlaneNode, ctx: Context) ->
     etcd_target = next((c.target for c in action.changes if c.component == "etcd"), etcd.version)
     untouched = all(found.of(c).up for c in ("kubelet", *action.restarts))
     if untouched and found.of("kubelet").runs != action.target:
+        await startup.require_restartable(ctx, host)
         await nodes.empty(ctx, name, leaving=False, needed=True)
         await nodes.configure(ctx, host, action)  # kubeadm asks the API, so before anything ends
 

@@ -36,7 +36,7 @@ from pawl.rules.checks import hosts
 from pawl.rules.drift import names
 from pawl.rules.root_causes import root_causes
 from pawl.rules.run_view import UNHEALTHY, RunView
-from pawl.steps import etcd_health, programs
+from pawl.steps import etcd_health, programs, startup
 from pawl.steps.backup import renewed
 from pawl.steps.executors import performs
 
@@ -155,6 +155,7 @@ async def point_of_no_return(action: PointOfNoReturn, ctx: Context) -> str:
     """Put on record that the approval was given, and see to a fresh snapshot: it may have come long
     after the one that the plan has made. What the gate guards is asserted before and after that."""
     await _assert_guarded(action, ctx)
+    await startup.require_restartable(ctx, *(server.host for server in ctx.state.api_servers))
     made = await renewed(ctx)
     so = await _assert_guarded(action, ctx)
     return f"passed with the approval {action.approval}{so}. {action.loses} {made}".rstrip()

@@ -20,7 +20,7 @@ from pawl.ports.machines import Image
 from pawl.ports.watch import Change, WatchedVolume
 from pawl.report.roll_times import EVIDENCE as JOINED
 from pawl.report.roll_times import Joined
-from pawl.steps import component, kubelet_restart, programs
+from pawl.steps import component, kubelet_restart, programs, startup
 from pawl.steps.daemonsets import daemons_ready
 from pawl.steps.etcd_replace import claim, provider
 from pawl.steps.executors import performs
@@ -69,6 +69,7 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
     if _still_old(ctx, action, found.of("kubelet").chosen, host):
         try:
             if action.drain:
+                await startup.require_restartable(ctx, host)
                 await empty(ctx, name, leaving=False)
         except LeftBehind as left:
             return left.note(name)

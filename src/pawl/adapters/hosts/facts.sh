@@ -1,18 +1,16 @@
-# Everything pawl reads from a host, in one command. Prints "key<TAB>value..." lines; certificates as
-# base64. Builtins wherever there is one: a wait reads this many times, and a fork costs a host 1 ms. Reads public files only: of a file that also holds a key, the certificate
-# blocks alone. Needs nothing but a POSIX shell, coreutils, sed, find and systemctl.
-# usage: sh -s -- ROOT EPOCH_FILE DISKS CERTIFICATES ETCD_DATA TASKS IMAGES COMPONENT UNIT FLAGS_FILE PROGRAM [COMPONENT ...]
+# Prints the state of a host as "key<TAB>value..." lines. It uses builtins where possible, because a wait
+# runs it many times and each fork costs 1 ms. Needs only a POSIX shell, coreutils, sed, find and systemctl.
+# Certificates and other startup inputs are read by startup/read.sh.
+# usage: sh -s -- ROOT EPOCH_FILE DISKS FULL ETCD_MEMBER TASKS IMAGES COMPONENT UNIT FLAGS_FILE PROGRAM [COMPONENT ...]
 # A component without a UNIT is a static pod, and FLAGS_FILE its manifest. PROGRAM is the plain file that
 # the unit starts, "" where it starts what a link or a package has put there.
-# ETCD_DATA: etcd's member directory, then one line "SETTING<TAB>PATH" for each file that etcd reads.
-# DISKS: paths with a colon between, "" for none. CERTIFICATES: yes, or no to leave them out, which
-# spares the host most of the work. TASKS and IMAGES: what "tasks" and "in-use" told, where the containers and the
+# ETCD_MEMBER: etcd's member directory. DISKS: paths separated by colons, "" for none.
+# FULL: yes, or no to omit facts that never change. TASKS and IMAGES: what "tasks" and "in-use" told, where the containers and the
 # images of then are known.
 LC_ALL=C
 export LC_ALL
-tab='	'
 say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
-root=$1 epoch=$2 disks=$3 certificates=$4 etcd_data=$5 known=$6 images=$7
+root=$1 epoch=$2 disks=$3 full=$4 etcd_member=$5 known=$6 images=$7
 shift 7
 
 first_line() { # KEY FILE DEFAULT
@@ -28,7 +26,7 @@ boot=$line
 first_line hostname /proc/sys/kernel/hostname ''
 first_line kernel /proc/sys/kernel/osrelease ''
 [ ! -e /run/reboot-required ] || say awaits-reboot yes # Debian and Ubuntu: a new kernel or library
-[ "$certificates" = no ] || say processor "$(uname -m)"
+[ "$full" = no ] || say processor "$(uname -m)"
 if [ -e /sys/fs/cgroup/cgroup.controllers ]; then
 	say cgroup 2
 elif [ -d /sys/fs/cgroup/memory ]; then
@@ -48,54 +46,6 @@ for disk in $disks; do
 done
 IFS=$old_ifs
 
-certificate() { # PATH
-	[ -r "$1" ] || return 0
-	say certificate "$1" "$(sed -n '/-----BEGIN CERTIFICATE-----/,/-----END CERTIFICATE-----/p' "$1" | base64 | tr -d '\n')"
-}
-kubeconfig() { # PATH
-	[ -r "$1" ] || return 0
-	# YAML or JSON: without quotes and commas both read the same, a line at a time.
-	tr -d "\"'," <"$1" | sed -n 's/^[ -]*client-certificate: *//p; s/^[ -]*certificate-authority: *//p' |
-		while read -r path; do
-			case $path in /*) ;; *) path=$(dirname -- "$1")/$path ;; esac
-			certificate "$path"
-		done
-	tr -d "\"'," <"$1" | sed -n 's/^[ -]*client-certificate-data: *//p; s/^[ -]*certificate-authority-data: *//p' |
-		while read -r data; do say certificate "$1" "$data"; done
-}
-
-needed() { # COMPONENT FILE: told where it is not there, and a start reads it. A pod may have its own from elsewhere: it
-	# reads the host's only below a path of the host that its manifest names.
-	[ ! -e "$2" ] && [ -d "${2%/*}" ] || return 0
-	for place in $places; do
-		case $2 in "${place%/}" | "${place%/}"/*) say missing "$1" "$2" && return ;; esac
-	done
-}
-
-words() { # FILE: those in use, a line each: not the flags that somebody has commented out
-	sed '/^[[:space:]]*[#;]/d' <"$1" | tr ' \t"\\' '\n\n\n\n' | tr -d "'"
-}
-
-asked() { # COMPONENT FLAGS_FILE: the server in the kubeconfig that its flags name, a kubelet's else in kubeadm's
-	named=$(words "$2" | sed -n 's/^.*--kubeconfig=//p' | head -n 1)
-	[ -n "$named" ] || [ "$1" = kubelet ] || return 0
-	needed "$1" "${named:-/etc/kubernetes/kubelet.conf}"
-	say asks "$1" "$(tr -d "\"'," 2>/dev/null <"${named:-/etc/kubernetes/kubelet.conf}" | sed -n 's/^[ {-]*server: *//p' | head -n 1)"
-}
-
-etcd_paths() {
-	places=/
-	printf '%s\n' "$etcd_data" | {
-		IFS= read -r path
-		# Inode and birth of the member's data: the same for as long as it is the same disk.
-		say etcd-data "$(stat -c %i.%W -- "$path" 2>/dev/null)"
-		[ "$certificates" = no ] || while IFS=$tab read -r name path; do
-			needed etcd "$path"
-			case $name in *cert-file | *ca-file) certificate "$path" ;; esac
-		done
-	}
-}
-
 units='' links='' directories='' pods=''
 while [ $# -ge 4 ]; do
 	component=$1 unit=$2 flags=$3 program=$4
@@ -105,7 +55,7 @@ while [ $# -ge 4 ]; do
 	if [ -n "$unit" ]; then
 		units="$units $unit"
 	else
-		pods="$pods $component" manifests=${flags%/*}
+		pods="$pods $component"
 		[ ! -e "$flags" ] || say placed "$component" "$(stat -c %Z -- "$flags")"
 		next=$epoch.stopped/$component/pod.yaml # what a start takes, by guard.sh
 		[ ! -e "$next" ] || [ "$flags" -nt "$next" ] || flags=$next
@@ -119,7 +69,8 @@ while [ $# -ge 4 ]; do
 		say kubelet-package "${package#* }"
 		;;
 	esac
-	[ "$component" != etcd ] || etcd_paths
+	# The inode and birth time of the member's data identify its disk.
+	[ "$component" != etcd ] || say etcd-data "$(stat -c %i.%W -- "$etcd_member" 2>/dev/null)"
 	[ -L "$root/$component/current" ] && links="$links $root/$component/current"
 	for version in "$root/$component"/*/; do
 		[ -d "$version" ] || continue
@@ -139,34 +90,6 @@ while [ $# -ge 4 ]; do
 	while IFS= read -r line || [ -n "$line" ]; do
 		say flags "$component" "$line"
 	done <"$flags"
-	[ "$certificates" = yes ] && [ "$component" != etcd ] || continue
-	places=/
-	[ -n "$unit" ] || places=$(tr -d "\"'" <"$flags" | sed -n 's/^[ -]*path: *//p')
-	case $component in kubelet | kube-controller-manager | kube-scheduler) asked "$component" "$flags" ;; esac
-	# Paths of certificates and kubeconfigs are named by the flags themselves.
-	words "$flags" | sed -n "s/^[A-Za-z_]*=--/--/; s/^--\\([a-z-]*\\)=\\(\\/.*\\)/\\1$tab\\2/p" |
-		while IFS=$tab read -r name path; do
-			case $name in
-			bootstrap-kubeconfig) ;; # gone once the kubelet has its own
-			*kubeconfig | *key-file | *keyfile | *cert-file | *certfile | *ca-file | *cafile) needed "$component" "$path" ;;
-			esac
-			case $name in
-			*kubeconfig) kubeconfig "$path" ;;
-			config)
-				tr -d "\"'," 2>/dev/null <"$path" | sed -n 's/^ *tlsCertFile: *//p; s/^ *clientCAFile: *//p; s/^ *kubeconfig: *//p' |
-					while read -r named; do
-						case $named in *.kubeconfig | *.conf) kubeconfig "$named" ;; *) certificate "$named" ;; esac
-					done
-				;;
-			cert-dir)
-				for named in kubelet-client-current.pem kubelet-server-current.pem kubelet.crt apiserver.crt; do
-					certificate "$path/$named"
-				done
-				;;
-			*-key-file | *keyfile | *signing-key-file | *private-key-file | *-key) ;;
-			*cert-file | *certfile | *ca-file | *cafile | *client-certificate | *certificate-authority | *root-ca-file) certificate "$path" ;;
-			esac
-		done
 done
 
 # shellcheck disable=SC2086
@@ -174,15 +97,6 @@ done
 	\( -type l -name current -printf 'current\t%h\t%l\n' \) -o \
 	\( -type f -printf 'stamp\t%p\t%s.%C@\n' \)
 if [ -n "$pods" ]; then
-	if [ "$certificates" = yes ]; then
-		kubeconfig /etc/kubernetes/admin.conf # `kubeadm upgrade` reads it, and no flag names it
-		places=/
-		case $pods in *kube-apiserver*) needed kubeadm /etc/kubernetes/admin.conf ;; esac
-		# The kubelet makes a pod of every file whose name begins with no dot: also of a copy that somebody has kept there.
-		grep -E '^  name: ' -- "$manifests"/* /dev/null 2>/dev/null | while IFS= read -r line; do
-			say manifest "${line##*:  name: }" "${line%%:  name: *}"
-		done
-	fi
 	# containerd has a directory for each container that runs. While none has come or gone, crictl would tell the same;
 	# what became of the last one it knows some moments later. CRI-O is asked each time, also where containerd was before.
 	tasks=''

@@ -28,7 +28,7 @@ from pawl.compat.lint.node import Node, too_large
 from pawl.compat.ports.inuse import Reading
 from pawl.model.errors import Unreachable
 from pawl.model.facts.cluster import Unread
-from pawl.model.settings.layout import LayoutConfig
+from pawl.model.settings.layout import COMPONENTS, LayoutConfig
 from pawl.model.settings.machines import HostConfig
 
 SCRIPT = resources.files("pawl.adapters.hosts").joinpath("inuse.sh").read_text()
@@ -193,7 +193,13 @@ class Gathered:
     def _file(self, kind: str, component: str, path: str, data: bytes) -> None:
         text = data.decode("utf-8", "replace")
         if kind == "manifest":
-            for node in self._trees(path, data):
+            # The kubelet skips a file that it cannot parse. That matters only for a component.
+            essential = posixpath.splitext(posixpath.basename(path))[0] in COMPONENTS
+            unread = len(self._unread)
+            trees = self._trees(path, data)
+            if not essential:
+                del self._unread[unread:]
+            for node in trees:
                 self._references += docs.api_references(node, path)
                 for found in static_pod.components(node, path):
                     self._flags += found.flags

@@ -23,7 +23,12 @@ put() { # KIND NAME PATH: a file that may be absent
 }
 
 manifests() { # DIRECTORY
-	for manifest in "$1"/*; do put manifest - "$manifest"; done
+	for manifest in "$1"/*; do
+		# The kubelet skips directories, dot files and anything else that is not a pod.
+		[ -f "$manifest" ] || continue
+		[ ! -r "$manifest" ] || grep -Iq containers -- "$manifest" || continue
+		put manifest - "$manifest"
+	done
 	[ ! -d "$1" ] || [ -r "$1" ] || say unread "$1" "permission denied"
 }
 
@@ -86,7 +91,7 @@ files() {
 			if [ ! -d "$path" ]; then
 				say missing "$number" "it is not there"
 			else
-				find "$path" -name '*.conf' -type f 2>/dev/null | sort | while IFS= read -r one; do
+				find "$path" -name '*.conf' ! -type d 2>/dev/null | sort | while IFS= read -r one; do
 					why=$(why_not "$one")
 					if [ -n "$why" ]; then say unread "$one" "$why"; else say member "$number" "$one" "$(base64 <"$one" | tr -d '\n')"; fi
 				done

@@ -1,9 +1,8 @@
-"""What a host says of itself, by one remote command per observation."""
+"""What a host says of itself, by one remote command per poll."""
 
 from __future__ import annotations
 
 import asyncio
-import base64
 import math
 import posixpath
 import time
@@ -14,15 +13,15 @@ from importlib import resources
 from typing import Any
 
 import msgspec
-from cryptography import x509
 
 from pawl.adapters.hosts import hashing
 from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.adapters.hosts.runtimes import flagsfile, pods
+from pawl.adapters.hosts.startup import inspection
 from pawl.model.errors import Unreachable
-from pawl.model.facts.cluster import Certificate, Host, Installed, ProcessState, Sums
+from pawl.model.facts.cluster import Host, Installed, ProcessState, Sums
 from pawl.model.facts.etcd_settings import EtcdSettings
 from pawl.model.processors import in_go
 from pawl.model.settings.layout import COMPONENTS, CONTROL_PLANE, WORKER, LayoutConfig
@@ -82,24 +81,26 @@ class HostReader:
         self._pods: dict[str, dict[str, str]] = {}
         """By host: the last of each line in `_OF_PODS`."""
 
-    async def read(
-        self, host: HostConfig, known: Host | None = None, *, disks: bool = False
-    ) -> Host:
-        """Read a host's facts; raise `Unreachable` if it does not answer.
+    async def read(self, host: HostConfig, known: Host | None = None) -> Host:
+        """Read a host's facts.
 
-        With `known`, an earlier reading of the same boot, certificates, free disk space, `asks` and
-        `manifests` are taken from it: they last, and are most of the work; so are containers, until
-        one comes or goes, and images, until a static pod runs another one. Where a file was missing
-        all is read, for it may have come: a new machine gets its own one after the other. `disks`:
-        the space is read all the same.
+        Args:
+            known: An earlier reading. Until the host reboots, its slowly changing facts (disk
+                space, certificates and other startup inputs) are reused, because they are most of
+                the work. If a file was missing, everything is read again: a new machine receives
+                its files one by one.
+
+        Raises:
+            Unreachable: The host did not answer.
         """
-        brief = known is not None and known.reachable and not known.missing
+        complete = known is not None and not known.missing and all(known.asks.values())
+        brief = known is not None and known.reachable and complete
         settings = known.of("etcd").settings if known and brief else None
         if "etcd" in host.roles and not brief:
             settings = await self._etcd.read(host.name, self._layout)
         ran, before, answered = await self._connections.ask_timed(
             host.name,
-            ["/bin/sh", "-s", "--", *self._arguments(host, brief, disks, settings)],
+            ["/bin/sh", "-s", "--", *self._arguments(host, brief, settings)],
             timeout=self._timeout,
             stdin=SCRIPT,
             clock=self._clock,
@@ -114,7 +115,7 @@ class HostReader:
             told = await asyncio.to_thread(parse, host, out, self._layout, before, answered)
         told = _with_etcd_settings(told, settings)
         if known is None or not brief:
-            return told
+            return await inspection.read(self._connections, told, self._layout, self._timeout)
         if told.boot_id != known.boot_id or _etcd_changed(known, told):
             return await self.read(host)
         return msgspec.structs.replace(
@@ -123,7 +124,9 @@ class HostReader:
             certificates=known.certificates,
             asks=known.asks,
             manifests=known.manifests,
-            disk_free=told.disk_free if disks else known.disk_free,
+            startup_problems=known.startup_problems,
+            kubelet_identity=known.kubelet_identity,
+            disk_free=known.disk_free,
         )
 
     def _with_pods(self, host: str, out: str) -> str:
@@ -135,17 +138,14 @@ class HostReader:
         self._pods[host] = known
         return "".join(f"{k}\t{v}\n" for k, v in known.items() if k not in single) + out
 
-    def _arguments(
-        self, host: HostConfig, brief: bool, disks: bool, settings: EtcdSettings | None
-    ) -> list[str]:
+    def _arguments(self, host: HostConfig, brief: bool, settings: EtcdSettings | None) -> list[str]:
         etcd = settings or EtcdSettings()
         member = etcd.member_dir or f"{self._etcd_data}/member"
         paths = (*DISKS, *etcd.directories(self._etcd_data))
-        files = "".join(f"\n{name[2:]}\t{path}" for name, path in etcd.files.items())
         arguments = [self._layout.root, self._layout.epoch]
-        arguments += [":".join(paths) if disks or not brief else "", "no" if brief else "yes"]
+        arguments += [":".join(paths) if not brief else "", "no" if brief else "yes"]
         known = self._pods.get(host.name, {}) if brief else {}
-        arguments += [member + files, known.get("tasks", ""), known.get("in-use", "")]
+        arguments += [member, known.get("tasks", ""), known.get("in-use", "")]
         for component in components_of(host.roles):
             arguments += [
                 component,
@@ -179,11 +179,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
     stamps: dict[str, str] = {}
     files: dict[str, list[str]] = {}
     disk_free: dict[str, int] = {}
-    certificates: dict[tuple[str, str], Certificate] = {}
     single: dict[str, str] = {}
-    asks: dict[str, str] = {}
-    manifests: dict[str, tuple[str, ...]] = {}
-    missing: dict[str, str] = {}
     stopped: set[str] = set()
     placed: dict[str, float] = {}
     executables: dict[str, str] = {}
@@ -208,13 +204,6 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 placed[component] = float(_whole(changed) or 0)
             case "program", [component, path, said] if layout.program_of(component):
                 programs[component] = path, reported(said.rpartition(" ")[2]) or ""
-            case "asks", [component, url] if component in COMPONENTS:
-                asks[component] = one_line(url)
-            case "manifest", [pod, path]:
-                pod = one_line(pod.strip("\"' "))
-                manifests[pod] = (*manifests.get(pod, ()), one_line(path))
-            case "missing", [component, path]:
-                missing[one_line(path)] = one_line(component)
             case "stopped", [component]:
                 stopped.add(component)
             case "unit", [unit, active, restarts, since, executable] if unit in component_of:
@@ -228,9 +217,6 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                     "by_pawl": component in stopped and active != "active",
                     "logs": f"journalctl -u {unit}",
                 }
-            case "certificate", [path, data]:
-                for certificate in certificates_in(path, data):
-                    certificates[certificate.where, certificate.subject] = certificate
             case _, [value]:
                 single[key] = value
     for (component, version), record in sorted(recorded.items()):
@@ -272,15 +258,11 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         ),
         disk_free=disk_free,
         etcd_data=single.get("etcd-data"),
-        asks=asks,
-        manifests=manifests,
-        missing=missing,
         clock_offset=_offset(clock, before, after),
         cgroup_version=_whole(single.get("cgroup", "")),
         kernel=single.get("kernel", ""),
         awaits_reboot="awaits-reboot" in single,
         processor=in_go(one_line(single.get("processor", ""))),
-        certificates=tuple(certificates.values()),
     )
 
 
@@ -336,19 +318,3 @@ def _offset(clock: str, before: float, after: float) -> float | None:
     if before <= remote <= after:
         return 0.0
     return round(remote - (before + after) / 2, 3)
-
-
-def certificates_in(path: str, data: str) -> list[Certificate]:
-    """Return the certificates of a PEM bundle in base64; [] if it holds none."""
-    try:
-        parsed = x509.load_pem_x509_certificates(base64.b64decode(data))
-    except ValueError:
-        return []
-    return [
-        Certificate(
-            where=path,
-            subject=c.subject.rfc4514_string(),
-            not_after=c.not_valid_after_utc.timestamp(),
-        )
-        for c in parsed
-    ]

@@ -118,7 +118,7 @@ class LiveObserver:
         kept = {h.name: h for h in state.hosts}
         again = [h for h in known if h.name in wanted or h.name not in kept]
         read, etcd, apis, kube, balancer = await asyncio.gather(
-            self._read_hosts(again, notes, kept, disks="disks" in parts),
+            self._read_hosts(again, notes, kept, full="startup" in parts),
             self._etcd.read(self._inventory.with_role("etcd"))
             if "etcd" in parts
             else _as_was((state.members, ())),
@@ -166,15 +166,14 @@ class LiveObserver:
         notes: list[Unread],
         known: Mapping[str, Host] = MappingProxyType({}),
         *,
-        disks: bool = False,
+        full: bool = False,
     ) -> tuple[Host, ...]:
-        """`known`: facts of an earlier reading, of which those that last are not read again, but
-        free disk space with `disks`."""
+        """Read hosts, reusing the slowly changing facts in `known` unless `full` is set."""
 
         async def one(host: HostConfig) -> Host:
             silent = Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
             async with self._asking:  # its deadline begins with its turn
-                read = self._hosts.read(host, known.get(host.name), disks=disks)
+                read = self._hosts.read(host, None if full else known.get(host.name))
                 return await self._part(f"host {host.name}", read, silent, notes)
 
         return tuple(await asyncio.gather(*(one(h) for h in hosts)))

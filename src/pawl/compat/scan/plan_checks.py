@@ -16,7 +16,7 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.findings import Finding
 from pawl.model.plan import Target
 from pawl.model.settings.config import Config
-from pawl.rules.checks import CODES, demands, hosts, in_use, workloads
+from pawl.rules.checks import CODES, demands, in_use, startup, workloads
 from pawl.rules.checks.facts import Check, Facts
 from pawl.rules.plan_evidence import PlanEvidence
 
@@ -25,7 +25,7 @@ CHECKS: tuple[Check, ...] = (
     workloads.overlapping,
     workloads.workloads,
     workloads.webhooks,
-    hosts.certificates,
+    startup.certificates,
     in_use.feature_gates,
     in_use.removed_flags,
     in_use.admission_plugins,

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import force_setattr
 
 from pawl.model.facts.etcd_settings import EtcdSettings, Setting, Source
+from pawl.model.facts.startup import KubeletIdentity, StartupProblem
 from pawl.model.text import line
 
 CONTROL_PLANE_POOL = "control-plane"
@@ -146,12 +147,38 @@ class BalancerMember(Fact, frozen=True, kw_only=True):
     fixed: bool = False
 
 
+Expiry = Literal["fatal", "degraded", "harmless"]
+"""The effect of a certificate's expiry: a component stops working, a feature does, or nothing."""
+
+
 class Certificate(Fact, frozen=True, kw_only=True):
-    """A certificate found on a host or presented by an endpoint."""
+    """A certificate that a component on a host uses.
+
+    Attributes:
+        where: The file on the host that contains it.
+        not_after: The end of its validity.
+        not_before: The start of its validity; 0 if unknown.
+        component: The component that uses it; "" if unknown.
+        rotated: Whether the kubelet renews it automatically.
+    """
 
     where: str
     subject: str
     not_after: float
+    not_before: float = 0.0
+    component: str = ""
+    expiry: Expiry = "fatal"
+    rotated: bool = False
+
+    def needs_renewal(self, now: float, days: float) -> bool:
+        """Return whether it expires within `days`, that matters, and rotation will not renew it.
+
+        The kubelet rotates a certificate after 70 to 90% of its lifetime, so rotation has failed
+        if less than 10% is left (k8s.io/client-go/util/certificate, `nextRotationDeadline`).
+        """
+        left = self.not_after - now
+        on_schedule = self.rotated and left > 0.1 * (self.not_after - self.not_before)
+        return self.expiry != "harmless" and left < days * 86_400 and not on_schedule
 
 
 Sums = dict[str, str]
@@ -242,7 +269,7 @@ class Host(Fact, frozen=True, kw_only=True):
     `manifests` are the files in its kubelet's directory, by the static pod that each describes.
     `processor` is its kind in Go's words, such as amd64, as releases are named.
     `missing` are files that are not there, each with the component that reads it when it starts, or
-    with kubeadm.
+    with kubeadm. `startup_problems` are all other reasons why a component's next start would fail.
     """
 
     name: str
@@ -266,6 +293,8 @@ class Host(Fact, frozen=True, kw_only=True):
     kernel: str = ""
     awaits_reboot: bool = False
     certificates: tuple[Certificate, ...] = ()
+    startup_problems: tuple[StartupProblem, ...] = ()
+    kubelet_identity: KubeletIdentity | None = None
 
     @property
     def node_pool(self) -> str:

@@ -18,6 +18,7 @@ from pawl.rules.checks import (
     in_use,
     nodes,
     notes,
+    startup,
     static_pods,
     workloads,
 )
@@ -27,6 +28,7 @@ __all__ = ["CODES", "Facts", "FlagComplaint", "run"]
 
 SUBJECTS = (
     hosts,
+    startup,
     static_pods,
     etcd,
     etcd_version,

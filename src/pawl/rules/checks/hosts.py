@@ -1,22 +1,19 @@
-"""Risks of the machines below: what was not read, certificates, disks, clocks, links."""
+"""Risks of the machines below: what was not read, disks, clocks, links."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
 from pawl.model.binaries import Place, approved, installed
 from pawl.model.facts import epochs
-from pawl.model.facts.cluster import Certificate, ClusterState, Host
+from pawl.model.facts.cluster import ClusterState, Host
 from pawl.model.findings import Finding, finding
 from pawl.model.plan import Target
-from pawl.model.plural import counted
 from pawl.model.settings.config import Config
-from pawl.rules import interrupted, renewal
+from pawl.rules import interrupted
 from pawl.rules.checks.facts import Facts, check
-
-_DAY = 86_400.0
 
 
 @check(H001="something could not be read")
@@ -57,42 +54,6 @@ def reachable(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check(H003="a certificate is near its end", H013="certificates are renewed on the way")
-def certificates(facts: Facts) -> Iterator[Finding]:
-    """Find certificates near their end: a component does not restart with an expired one."""
-    limit = facts.config.policy.limits.certificate_days
-    for host in facts.state.hosts:
-        renewed = renewal.due(host, facts.state, facts.target, facts.config)
-        if renewed:
-            yield _renewed(host, renewed, facts.state.taken_at)
-        for c in host.certificates:
-            days = (c.not_after - facts.state.taken_at) / _DAY
-            if days < limit and c not in renewed:
-                when = f"expires in {counted(round(days), 'day')}; {limit:.0f} days are asked for."
-                yield finding(
-                    "H003",
-                    f"certificate {c.where} on {host.name}",
-                    f"({c.subject}) {'has expired.' if days < 0 else when}",
-                    "Renew it first, and restart what uses it.",
-                )
-
-
-def _renewed(host: Host, renewed: Collection[Certificate], now: float) -> Finding:
-    """Return the finding about certificates that the plan renews, sorted by their last day."""
-    days: dict[int, list[str]] = {}
-    for c in sorted(renewed, key=lambda c: (c.not_after, c.where)):
-        names = days.setdefault(round((c.not_after - now) / _DAY), [])
-        names.append(c.where.rpartition("/")[2])
-    told = "; ".join(f"in {counted(day, 'day')} {', '.join(names)}" for day, names in days.items())
-    return finding(
-        "H013",
-        f"certificates on {host.name}",
-        f"end {told}. kubeadm renews them right before a restart that the plan has anyway.",
-        "None needed. To leave them as they are: policy.limits.certificate_renewal: 0.",
-        warn=True,
-    )
-
-
 @check(H004="a disk is too full")
 def disks(facts: Facts) -> Iterator[Finding]:
     """Find disks without room for the new binaries, or for etcd's database and its copies."""
@@ -116,38 +77,15 @@ def disks(facts: Facts) -> Iterator[Finding]:
                 )
 
 
-@check(H014="a file that is read later is not there")
-def files(facts: Facts) -> Iterator[Finding]:
-    """Find files without which a component would not start again, or kubeadm not run."""
-    for host in facts.state.hosts:
-        for path, reader in sorted(host.missing.items()):
-            if reader != "kubeadm":
-                yield finding(
-                    "H014",
-                    f"{path} on {host.name}",
-                    f"is not there: {reader} runs, and would not start again.",
-                    "Put it back first.",
-                )
-            elif facts.touches_nodes:
-                yield finding(
-                    "H014",
-                    f"{path} on {host.name}",
-                    "is not there, and `kubeadm upgrade` needs it.",
-                    "Copy it from another control plane, or make it there: kubeadm init phase "
-                    "kubeconfig admin.",
-                )
-
-
-def would_not_come_back(
+def disk_blockers(
     host: Host, state: ClusterState, target: Target, config: Config
 ) -> tuple[Finding, ...]:
-    """Return what would keep a component of `host` from coming back after its stop: a file that is
-    gone, an expired certificate, or a disk with less than half the room that is asked for before a
-    run (pawl itself has laid binaries there since)."""
+    """Return the disks of a host that are too full to restart a component during a run.
+
+    Half of the space required at plan time is enough, because pawl has staged binaries since.
+    """
     limits = replace(
         config.policy.limits,
-        certificate_days=0.0,
-        certificate_renewal=0.0,
         disk_free_bytes=config.policy.limits.disk_free_bytes // 2,
         disk_free_ratio_of_db=config.policy.limits.disk_free_ratio_of_db / 2,
     )
@@ -156,7 +94,7 @@ def would_not_come_back(
         target=target,
         config=replace(config, policy=replace(config.policy, limits=limits)),
     )
-    return (*files(facts), *certificates(facts), *disks(facts))
+    return tuple(disks(facts))
 
 
 @check(H005="a clock is wrong", H006="a clock was not read")

@@ -1,0 +1,62 @@
+"""A certificate that breaks during a run stops the run before its host is changed."""
+
+from __future__ import annotations
+
+import pytest
+from harness import UP, drive, planned, resume, virtual
+from test_noise import Begins
+from test_rollback import QUICK, back, killed
+
+from pawl.model.plan import Target
+from pawl.simulator.cluster import SimCluster
+
+FILE = "/etc/kubernetes/kubelet.conf"
+
+
+@pytest.mark.parametrize("node", ["cp-2", "worker-2"])
+def test_certificate_broken_after_preflight_stops_the_run_before_the_drain(node: str) -> None:
+    @virtual
+    async def go() -> None:
+        cluster = SimCluster(kubeadm=True, elections=None)
+        world, plan = cluster.world, planned(cluster, UP)
+        step = [s.id for s in plan.steps if getattr(s.action, "node", "") == node][-1]
+        before: list[int] = []
+
+        def expire() -> None:
+            world.hosts[node].certificates = {FILE: world.now - 1}
+            before.append(len(world.changes))
+
+        ended = await drive(cluster, plan, narrator=Begins(step, expire))
+        assert ended.outcome == "failed"
+        assert f"PAWL-H003 certificate {FILE} on {node}" in ended.why
+        assert [c.identity for c in world.changes[before[0] :] if node in c.identity[1]] == []
+        world.hosts[node].certificates = {}
+        resume(cluster)
+        ended = await drive(cluster, plan, holder="again")
+        assert (ended.outcome, world.violations) == ("done", []), ended.why
+
+    go()
+
+
+@virtual
+async def test_point_of_no_return_is_not_passed_with_a_broken_control_plane_certificate() -> None:
+    cluster = SimCluster(kubeadm=True, elections=None)
+    world, plan = cluster.world, planned(cluster, Target(kubernetes="1.37.0"))
+
+    def expire() -> None:
+        world.hosts["cp-3"].certificates = {FILE: world.now - 1}
+
+    ended = await drive(cluster, plan, narrator=Begins("point-of-no-return", expire))
+    assert ended.outcome == "failed"
+    assert f"PAWL-H003 certificate {FILE} on cp-3" in ended.why
+    assert {server.emulation_version for server in cluster.state().api_servers} == {"1.36"}
+
+
+@virtual
+async def test_expired_certificate_does_not_block_a_rollback() -> None:
+    cluster = SimCluster(policy=QUICK)
+    target = Target(etcd="3.6.14", only=("etcd",))
+    plan = await killed(cluster, target, "etcd/3.6.14/swap/etcd-3", "stop")
+    for host in cluster.world.hosts.values():
+        host.certificates = {FILE: cluster.world.now - 1}
+    await back(cluster, plan)
