@@ -20,6 +20,16 @@ OLD = "--experimental-initial-corrupt-check"
             ("--feature-gates=AllBeta=true", "--name=a", f"{OLD}=true"),
             ("--feature-gates=AllBeta=true,InitialCorruptCheck=true", "--name=a"),
         ),
+        (
+            "3.7.1",
+            ("--feature-gates=A=true", OLD, "--feature-gates=B=false"),
+            ("--feature-gates=A=true,B=false,InitialCorruptCheck=true",),
+        ),
+        (
+            "3.5.33",
+            ("--feature-gates=InitialCorruptCheck=true", "--feature-gates=LeaseCheckpoint=true"),
+            (f"{OLD}=true", "--experimental-enable-lease-checkpoint=true"),
+        ),
         ("3.7.1", ("--experimental-unheard-of=1",), ("--experimental-unheard-of=1",)),
         ("3.7.1", (OLD, "--name=a b"), (OLD, "--name=a b")),
         ("3.6.14", (OLD, "--memory-mlock"), (OLD, "--memory-mlock")),

@@ -22,6 +22,25 @@ def test_the_emulated_minor_of_kube(value: str, minor: str) -> None:
     assert flags.emulated_minor((f"--emulated-version={value}",)) == minor
 
 
+@pytest.mark.parametrize(
+    ("before", "minor", "after"),
+    [
+        (["wardle=1.2"], "1.36", ["wardle=1.2,kube=1.36"]),
+        (["wardle=1.2,kube=1.36"], "", ["wardle=1.2"]),
+        (["1.36", "wardle=1.2"], "", ["wardle=1.2"]),
+        (["kube=1.36", "wardle=1.2"], "1.36", ["kube=1.36", "wardle=1.2"]),
+    ],
+)
+def test_emulation_keeps_other_components(before: list[str], minor: str, after: list[str]) -> None:
+    changed = flags.with_emulation([f"--emulated-version={value}" for value in before], minor)
+    assert changed == tuple(f"--emulated-version={value}" for value in after)
+
+
+def test_repeated_list_flags_add_up_and_other_flags_override() -> None:
+    given = ("--etcd-servers=a", "--v=2", "--etcd-servers=b", "--v=4")
+    assert (flags.value_of(given, "--etcd-servers"), flags.value_of(given, "--v")) == ("a,b", "4")
+
+
 def test_equality_ignores_order_and_spelling() -> None:
     assert flags.same(("--a", "b", "--c=d"), ("--c=d", "-a=b"))
     assert not flags.same(("--a=b",), ("--a=c",))

@@ -13,6 +13,17 @@ from collections.abc import Iterable
 EMULATED_VERSION = "--emulated-version"
 _FLAG = re.compile(r"-+[^-\d]")
 """Matches a flag, but not a negative number or a lone dash, which are values."""
+LISTS = frozenset(
+    {
+        EMULATED_VERSION,
+        "--etcd-servers",
+        "--etcd-servers-overrides",
+        "--feature-gates",
+        "--runtime-config",
+    }
+)
+"""Flags that pawl reads whose occurrences add up (pflag's StringSlice and the map flags of
+k8s.io/component-base). For all other flags, the last occurrence wins."""
 _PLAIN = re.compile(r"[^\s\"'\\$`]+")
 
 
@@ -41,15 +52,14 @@ def name_of(flag: str) -> str:
 
 
 def value_of(flags: Iterable[str], name: str) -> str | None:
-    """Return the value of a flag: "" if it has none, None if the flag is absent.
+    """Return the effective value of a flag: "" if it has none, None if the flag is absent.
 
-    The last one counts if it is given several times, as for pflag's plain values.
+    The values of a repeated flag in `LISTS` are joined with commas.
     """
-    found: str | None = None
-    for flag in flags:
-        if name_of(flag) == name:
-            found = flag.split("=", 1)[1] if "=" in flag else ""
-    return found
+    values = [flag.partition("=")[2] for flag in flags if name_of(flag) == name]
+    if not values:
+        return None
+    return ",".join(filter(None, values)) if name in LISTS else values[-1]
 
 
 def with_flag(flags: Iterable[str], name: str, value: str) -> tuple[str, ...]:
@@ -78,23 +88,32 @@ def emulated_minor(flags: Iterable[str]) -> str:
 
     The value is a list such as "1.36" or "wardle=1.2,kube=1.36" (`kube-apiserver --help`).
     """
-    value = value_of(flags, EMULATED_VERSION) or ""
-    for part in value.split(","):
-        component, _, version = part.rpartition("=")
-        if version and component in ("", "kube"):
-            return version
-    return ""
+    own = (entry for entry in _emulated_versions(flags) if _is_for_kube(entry))
+    return next(own, "").rpartition("=")[2].strip()
 
 
 def with_emulation(flags: Iterable[str], minor: str) -> tuple[str, ...]:
-    """Return the flags with the emulated version set to `minor`; "" removes it. Those that mean the
-    same already stay as they are."""
+    """Return the flags with the emulated version of "kube" set to `minor`; "" removes it.
+
+    The emulated versions of other components are kept.
+    """
     listed = tuple(flags)
     if emulated_minor(listed) == minor:
         return listed
+    entries = [entry for entry in _emulated_versions(listed) if not _is_for_kube(entry)]
     if minor:
-        return with_flag(listed, EMULATED_VERSION, minor)
+        entries.append(f"kube={minor}" if entries else minor)
+    if entries:
+        return with_flag(listed, EMULATED_VERSION, ",".join(entries))
     return without_flag(listed, EMULATED_VERSION)
+
+
+def _emulated_versions(flags: Iterable[str]) -> list[str]:
+    return [entry for entry in (value_of(flags, EMULATED_VERSION) or "").split(",") if entry]
+
+
+def _is_for_kube(entry: str) -> bool:
+    return entry.rpartition("=")[0].strip() in ("", "kube")
 
 
 def same(one: Iterable[str], other: Iterable[str]) -> bool:
