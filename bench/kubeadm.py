@@ -42,6 +42,7 @@ from roll import PAWL, call, cell, ssh_of
 
 from pawl.adapters.config import load_config
 from pawl.adapters.store import SqliteJournal
+from pawl.lab.versions import intermediate_releases
 from pawl.model.events import AnyEvent, EffectIntended
 from pawl.model.settings.config import Config
 from pawl.model.settings.layout import STATIC_PODS
@@ -86,7 +87,15 @@ def shown(*argv: str) -> None:
 def approved(path: Path) -> list[str]:
     """Make the plan, give every approval, and return the command that runs it."""
     config, file = ("--config", str(path)), path.parent / "plan.json"
-    goal = ("--to", TO, "--etcd", ETCD, "--strategy", "nodes=in-place")
+    goal = (
+        "--to",
+        TO,
+        "--etcd",
+        ETCD,
+        *intermediate_releases("3.6", ETCD),
+        "--strategy",
+        "nodes=in-place",
+    )
     shown(*PAWL, "plan", *config, *goal, "--out", str(file))
     plan = json.loads(file.read_text())
     names = dict.fromkeys(s["approval"] for s in plan["steps"] if s.get("approval"))

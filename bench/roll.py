@@ -38,7 +38,7 @@ from typing import Any
 import _needs
 
 from pawl.adapters.config import load_config
-from pawl.lab.versions import FETCH
+from pawl.lab.versions import FETCH, intermediate_releases
 from pawl.model.settings.config import Config
 from pawl.model.settings.machines import HostConfig
 from pawl.probes import process
@@ -172,6 +172,7 @@ def pawl(path: Path, etcd: str, kubernetes: str) -> None:
     way = ("--strategy", "nodes=replace")
     call(
         *(*PAWL, "plan", *config, "--to", kubernetes, "--etcd", etcd, *way),
+        *intermediate_releases("3.5", etcd),
         *("--out", str(plan)),
     )
     digest = json.loads(plan.read_text())["digest"]

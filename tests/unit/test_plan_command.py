@@ -32,18 +32,7 @@ from pawl.model.version import Minor, Version
 from pawl.planning import planner, render
 from support_clusters import cluster, config
 
-
-class Shelf:
-    """Artifacts that hold these versions and fetch nothing."""
-
-    def __init__(self, **held: tuple[str, ...]) -> None:
-        self._held = {name.replace("_", "-"): v for name, v in held.items()}
-
-    async def held(self, component: str) -> tuple[Version, ...]:
-        return tuple(Version.parse(v) for v in self._held.get(component, ()))
-
-
-SHELF = Shelf(kube_apiserver=("1.36.0", "1.37.0", "1.37.2", "1.37.3-rc.1"), etcd=("3.6.12",))
+KNOWN = {Minor(1, 37): Version.parse("1.37.2"), Minor(3, 6): Version.parse("3.6.12")}
 
 
 class Oracle:
@@ -61,7 +50,7 @@ class Oracle:
 
 def made(asked: Goal, state: ClusterState, **more: object) -> Plan:
     async def go() -> Plan:
-        return await compute(asked, config(state), state, artifacts=SHELF, **more)  # type: ignore[arg-type]
+        return await compute(asked, config(state), state, **{"known": KNOWN, **more})  # type: ignore[arg-type]
 
     return anyio.run(go)
 
@@ -133,7 +122,7 @@ def test_a_target_names_the_options_that_ask_for_it_again(words: str) -> None:
     assert target_of(asked, {}).options == words
 
 
-def test_a_minor_means_the_newest_release_that_lies_ready() -> None:
+def test_minor_resolves_to_the_newest_known_patch() -> None:
     target = made(goal(to="1.37", etcd="3.6"), cluster()).target
     assert (target.kubernetes, target.etcd) == ("1.37.2", "3.6.12")
 
@@ -144,18 +133,11 @@ def test_a_minor_that_nobody_knows_is_asked_for_and_data_can_tell_it() -> None:
     assert target_of(goal(to="1.44"), {"1.44": "1.44.1"}).kubernetes == "1.44.1"
 
 
-def test_a_minor_on_the_way_is_what_lies_ready_too() -> None:
-    """Of etcd as well: a plan without a network would wait for a download else."""
-    shelf = Shelf(kube_apiserver=("1.36.0", "1.36.2", "1.36.3-rc.1"), etcd=("3.5.33",))
-    known = {Minor(1, 36): Version.parse("1.36.6"), Minor(3, 5): Version.parse("3.5.35")}
-
-    async def go() -> dict[str, str]:
-        return await releases({}, shelf, known)  # type: ignore[arg-type]
-
-    assert anyio.run(go) == {"1.36": "1.36.2", "3.5": "3.5.33"}
+def test_minor_resolves_to_the_newer_of_the_known_and_the_running_patch() -> None:
+    assert releases({}, KNOWN, ["1.37.0", "3.6.14"]) == {"1.37": "1.37.2", "3.6": "3.6.14"}
 
 
-def test_release_and_exact_versions_come_before_what_lies_ready() -> None:
+def test_exact_versions_take_precedence_over_the_newest_patch() -> None:
     for to, release, exact in (("1.37", ["1.37=1.37.1"], "1.37.1"), ("v1.37.0", [], "1.37.0")):
         assert made(goal(to=to, release=release), cluster()).target.kubernetes == exact
 

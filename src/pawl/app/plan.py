@@ -32,7 +32,7 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import LeftOut, Plan, Source, Target
 from pawl.model.settings.config import Config
 from pawl.planning import planner
-from pawl.ports.artifacts import Artifacts, Report, silent
+from pawl.ports.artifacts import Report, silent
 from pawl.ports.hosts import Runtime
 from pawl.ports.journal import Journal
 from pawl.rules import versions
@@ -110,7 +110,6 @@ async def plan_with_state(
             goal,
             config,
             state,
-            artifacts=cluster.artifacts,
             runtime=cluster.runtime,
             known=newest(known(tables)[0]),
             look=Look(cluster, tables, left_out(without, config), by_rule),
@@ -144,7 +143,6 @@ async def compute(
     config: Config,
     state: ClusterState,
     *,
-    artifacts: Artifacts | None = None,
     runtime: Runtime | None = None,
     known: Newest | None = None,
     look: Looking | None = None,
@@ -157,7 +155,7 @@ async def compute(
     """Return the plan for a state, with what `look` finds out and the sums that `pin` finds;
     without them it cannot be run. Raises `Refused` with every reason."""
     running = chain.from_iterable(versions.running(state).values())
-    meant = await releases(goal.releases, artifacts, known or {}, running)
+    meant = releases(goal.releases, known or {}, running)
     target = target_of(goal, meant)
     if look is not None:
         found = await look(state, target, meant)

@@ -1,4 +1,4 @@
-"""Which exact release a minor means: told, ready on this machine, or the newest that is known."""
+"""Resolve a minor version to an exact release."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from pawl.compat.knowledge.rows import Release
 from pawl.compat.knowledge.store import Knowledge
 from pawl.model.errors import ConfigError
 from pawl.model.version import Minor, Version
-from pawl.ports.artifacts import Artifacts
 
 Newest = Mapping[Minor, Version]
 """The newest release of each minor, of Kubernetes and etcd alike."""
@@ -27,23 +26,24 @@ def known(tables: Knowledge) -> tuple[tuple[Release, ...], str]:
     return rows, newer.day
 
 
-async def releases(
-    told: Mapping[str, str],
-    artifacts: Artifacts | None,
-    newest: Newest,
-    running: Iterable[str] = (),
+def releases(
+    pinned: Mapping[str, str], newest: Newest, running: Iterable[str] = ()
 ) -> dict[str, str]:
-    """Return the release that each minor means: the one that was `told`, else the newest in the
-    cache, else the newest known. Where something newer of that minor is `running`, it means that:
-    a cluster that is ahead of these tables is not taken back."""
+    """Return the exact release for each minor version.
+
+    The artifact cache is deliberately ignored, so that the target is the same on every machine.
+
+    Args:
+        pinned: The releases from `--release`, which take precedence.
+        newest: The newest known patch release of each minor.
+        running: The versions in the cluster. One that is newer than `newest` is used instead, so
+            that a cluster ahead of pawl's tables is not downgraded.
+    """
     found = dict(newest)
-    for component in ("kube-apiserver", "etcd"):
-        held = await artifacts.held(component) if artifacts is not None else ()
-        found |= {v.minor_line: v for v in sorted(held) if not v.pre}
     for version in map(Version.parse, running):
         if not version.pre:
             found[version.minor_line] = max(version, found.get(version.minor_line, version))
-    return {**{str(minor): str(version) for minor, version in found.items()}, **told}
+    return {**{str(minor): str(version) for minor, version in found.items()}, **pinned}
 
 
 def exact(text: str, product: str, releases: Mapping[str, str]) -> str:

@@ -8,7 +8,7 @@ pairs that were run in the lab stand here; any exact version is accepted too.
 from __future__ import annotations
 
 from pawl.model.errors import Refused
-from pawl.model.version import Version
+from pawl.model.version import Minor, Version
 
 KUBERNETES = {"1.36": "1.36.0", "1.37": "1.37.0"}
 ETCD = {"3.5": "3.5.33", "3.6": "3.6.14", "3.7": "3.7.1"}
@@ -21,6 +21,13 @@ CRI_O = {"cri-o": "1.34.0"}
 
 FETCH = ("artifact", "fetch", *(w for s in ("cache", "download", "build") for w in ("--source", s)))
 """Words after `pawl` that fetch binaries for a lab, which may run builds of this machine too."""
+
+
+def intermediate_releases(source: str, target: str) -> list[str]:
+    """Return the `pawl plan` options that make an etcd upgrade pass through the lab's releases."""
+    first, last = Minor.parse(source), Minor.parse(target)
+    passed = [f"{m}={release}" for m, release in ETCD.items() if first <= Minor.parse(m) < last]
+    return [word for release in passed for word in ("--release", release)]
 
 
 def resolve(product: str, asked: str) -> str:

@@ -23,6 +23,7 @@ from cyclopts import Parameter
 
 from pawl.cli.options import SWITCH
 from pawl.lab.store import LabDir, default_root
+from pawl.lab.versions import intermediate_releases, resolve
 from pawl.model.errors import PawlError
 
 
@@ -183,7 +184,8 @@ def _upgrade(narrator: Narrator, name: str, kubernetes: tuple[str, str], kind: K
     narrator.title(f"The plan: to Kubernetes {kubernetes[1]} and etcd {etcd[1]}")
     plan = Path(config).parent / "plan.json"
     narrator.run(
-        *("plan", "--config", config, "--to", kubernetes[1], "--etcd", etcd[1]),
+        *("plan", "--config", config, "--to", resolve("kubernetes", kubernetes[1])),
+        *("--etcd", resolve("etcd", etcd[1]), *intermediate_releases(*etcd)),
         *("--strategy", f"nodes={kind.node_strategy}", "--out", str(plan)),
     )
     made = json.loads(plan.read_text())
