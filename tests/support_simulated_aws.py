@@ -296,7 +296,12 @@ class SimAws:
             if key.startswith(groups.FLAGS)
         }
         versions = {"kubernetes": tags[groups.VERSION]}
-        image = Image(versions=versions, flags=flags, epoch=int(tags.get(groups.EPOCH, "0")))
+        image = Image(
+            versions=versions,
+            flags=flags,
+            epoch=int(tags.get(groups.EPOCH, "0")),
+            replaces=tags.get(groups.REPLACES, ""),
+        )
         group.lifecycles[name], self.tags[name] = "Pending", tags
         make(self.world, name, group.role, "default", image)
         self.world.later(BOOT, lambda: self._boots(group, name))

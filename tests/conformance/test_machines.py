@@ -138,6 +138,16 @@ def test_a_removed_machine_is_not_listed_and_may_be_removed_again(
     provided(test)
 
 
+def test_new_machine_reports_what_it_replaces(provided: Callable[[Test], None]) -> None:
+    async def test(machines: Machines) -> None:
+        image = Image(versions=WORKER.versions, epoch=7, replaces="old-id")
+        await machines.add("worker-9", "worker", "default", image)
+        recorded = {m.name: m.replaces for m in await machines.list() if m.replaces}
+        assert recorded == {"worker-9": "old-id"}
+
+    provided(test)
+
+
 def test_what_was_held_is_given_back_and_may_be_again(provided: Callable[[Test], None]) -> None:
     async def test(machines: Machines) -> None:
         await machines.add("worker-9", "worker", "default", WORKER)

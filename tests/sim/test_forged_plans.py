@@ -97,7 +97,7 @@ async def test_forged_plans_are_refused_before_anything_changes() -> None:
     cluster = new_cluster()
     made = await plan(cluster.session(), EVERYTHING)
     for name, forge in FORGERIES.items():
-        with pytest.raises(Refused, match="PAWL-P001"):
+        with pytest.raises(Refused, match="PAWL-P006"):
             await run_elsewhere(cluster, forge(made).sealed())
         assert (cluster.world.changes, cluster.journal.runs()) == ([], ()), name
 
@@ -159,9 +159,9 @@ async def test_run_resumes_elsewhere_after_a_forged_plan_was_put_into_its_journa
     (run_id,), forged = cluster.journal.runs(), without(made, Soak).sealed()
     cluster.journal.save_plan(forged)
     cluster.journal.append(RunStarted(at=0.0, run=run_id, plan=forged.digest, operator="x"))
-    with pytest.raises(Refused, match="PAWL-P001"):
+    with pytest.raises(Refused, match="PAWL-P006"):
         await run(cluster.session(), run_id, wait=False)
-    with pytest.raises(Refused, match="PAWL-P001"):
+    with pytest.raises(Refused, match="PAWL-P006"):
         await find_back(cluster.session(), run_id)
     assert (await run(cluster.session(), made.digest, wait=False)).done
     assert versions(cluster)["etcd"] == {"3.6.14"}
@@ -177,7 +177,7 @@ async def test_abort_of_a_forged_run_executes_none_of_its_steps() -> None:
         cluster.journal.append(StepStarted(at=0.0, run="forged", step=step.id, attempt=1))
     assert (await abort(cluster.session(), "forged", by="ana")).aborted
     assert cluster.world.changes == []
-    with pytest.raises(Refused, match="PAWL-P001"):
+    with pytest.raises(Refused, match="PAWL-P006"):
         await run_elsewhere(cluster, forged)
 
 
@@ -186,7 +186,7 @@ async def test_record_on_a_worker_node_is_not_trusted() -> None:
     cluster = new_cluster()
     forged = without(await plan(cluster.session(), ETCD), Soak).sealed()
     cluster.world.hosts["worker-1"].plans[cluster.world.epoch_file, forged.digest] = "running"
-    with pytest.raises(Refused, match="PAWL-P001"):
+    with pytest.raises(Refused, match="PAWL-P006"):
         await run_elsewhere(cluster, forged)
 
 
@@ -199,7 +199,7 @@ async def test_stored_rollback_plan_is_verified() -> None:
     back = (await find_back(cluster.session())).taken.plan
     assert back is not None
     for forged in (without(back, BackupEtcd), other_checksums(back, released=False)):
-        with pytest.raises(Refused, match="PAWL-P001"):
+        with pytest.raises(Refused, match="PAWL-P006"):
             await run_elsewhere(cluster, forged.sealed())
     cluster.world.etcd.lead("etcd-3")
     await cluster.session().clock.sleep(30.0)

@@ -52,7 +52,8 @@ async def drive(
     Every plan is executed through this function, which raises `Refused` unless it can verify it.
     """
     of_this_cluster(plan, cluster.config.cluster)
-    plan = await executable(cluster, plan, aborting=bool(view_of(cluster.journal, run).aborted))
+    aborting = bool(view_of(cluster.journal, run).aborted)
+    plan = await executable(cluster, plan, progress, aborting=aborting)
     if checked:
         await packs.before(cluster, run, progress.says)
     stop = Stop()

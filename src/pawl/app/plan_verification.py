@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from pawl.app import own_plans
 from pawl.app.cluster import Cluster
 from pawl.app.plan import Goal, plan_with_state
+from pawl.app.progress import Progress
 from pawl.app.ways_back import take, ways_back
 from pawl.compat.app import waivers
 from pawl.engine import plan_records
@@ -26,17 +27,20 @@ from pawl.model.version import Version
 from pawl.planning.as_planned import as_planned
 from pawl.rules.plan_comparison import differences
 
-CODE = "PAWL-P001"
+CODE = "PAWL-P006"
 SHOWN = 3
 """The number of differences that a refusal lists."""
 
 
-async def executable(cluster: Cluster, plan: Plan, *, aborting: bool = False) -> Plan:
+async def executable(
+    cluster: Cluster, plan: Plan, progress: Progress, *, aborting: bool = False
+) -> Plan:
     """Return the plan to execute, after verifying it.
 
     Args:
         cluster: The cluster whose planner and configuration are trusted.
         plan: The stored plan.
+        progress: Receives a line before planning again, which can take a while.
         aborting: Whether the run only has to end. An unverified plan is then returned without its
             steps, so that a forged run can be aborted.
 
@@ -51,6 +55,7 @@ async def executable(cluster: Cluster, plan: Plan, *, aborting: bool = False) ->
     if aborting:
         source = replace(plan.source, members={}, disks={})
         return Plan(cluster=plan.cluster, target=plan.target, source=source, digest=plan.digest)
+    progress.says(f"verifying plan {plan.digest[:12]} against the cluster and pawl.yaml")
     replan = _replan_rollback if plan.goes_back else _replan_upgrade
     try:
         own, state = await replan(cluster, plan)

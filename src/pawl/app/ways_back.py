@@ -56,7 +56,7 @@ async def ways_back(session: Tools, run: str) -> WaysBack:
     if not await plan_records.read(session, plan):  # a rollback copies values from this plan
         raise Refused(
             [
-                f"PAWL-P001 run {run}: no etcd or control plane host has a record that pawl "
+                f"PAWL-P006 run {run}: no etcd or control plane host has a record that pawl "
                 f"started plan {plan.digest[:12]}, so pawl does not derive a rollback from it. "
                 "Plan the way to the older version instead, with `pawl plan --to VERSION`."
             ]

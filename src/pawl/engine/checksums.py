@@ -95,11 +95,13 @@ async def _released(
 
     Raises `ArtifactError` where the hosts have several, and that of one is not known."""
     known = {marks.base(h.name): h.processor for h in state.hosts if h.processor}
-    kinds = sorted({known[name] for p in places if (name := marks.base(p.host)) in known}) or [""]
+    own = {h.name: h.processor for h in state.hosts if h.processor}
+    of_host = {p.host: own.get(p.host) or known.get(marks.base(p.host), "") for p in places}
+    kinds = sorted(set(of_host.values()) - {""}) or [""]
     several = len(kinds) > 1
     hosts: dict[tuple[str, str, str], set[str]] = defaultdict(set)
     for place in places:
-        kind = known.get(marks.base(place.host), "") if several else kinds[0]
+        kind = of_host[place.host] if several else kinds[0]
         if several and not kind:
             raise ArtifactError(
                 f"the hosts have different processors ({', '.join(kinds)}), and that of "

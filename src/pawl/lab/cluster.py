@@ -342,6 +342,7 @@ class Lab:
         versions: Mapping[str, str] | None = None,
         flags: Mapping[str, tuple[str, ...]] | None = None,
         epoch: int = 0,
+        replaces: str = "",
     ) -> LabMachine:
         """Make a machine; returns when its SSH server answers. One that exists is returned."""
         check_name("machine", name)
@@ -365,6 +366,7 @@ class Lab:
                         flags=dict(flags or {}),
                         epoch=epoch,
                         identity=new_identity(),
+                        replaces=replaces,
                     )
                     if spec.has_etcd:
                         LabMachine(lab, directory).attach_new_disk(spec.layout)

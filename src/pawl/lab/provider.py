@@ -49,6 +49,7 @@ class LabMachines:
                 versions=image.versions,
                 flags=image.flags,
                 epoch=image.epoch,
+                replaces=image.replaces,
             )
             self._compare(machine.dir.read(), role, image.versions)
             return self._fact(machine)
@@ -107,4 +108,5 @@ class LabMachines:
             identity=spec.identity,
             running=machine.running(),
             versions=spec.components,
+            replaces=spec.replaces,
         )

@@ -58,6 +58,7 @@ class MachineSpec(msgspec.Struct, frozen=True, kw_only=True):
     flags: dict[str, tuple[str, ...]] = {}
     epoch: int = 0
     identity: str = ""
+    replaces: str = ""
     etcd_state: Literal["new", "existing"] = "existing"
     stacked: bool = False
     layout: Layout = "pawl"

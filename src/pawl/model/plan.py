@@ -102,6 +102,8 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     """The leading host by component (`pawl.planning.as_planned`)."""
     cordoned: dict[str, bool] = {}
     """For every node, whether it was cordoned."""
+    pool_sizes: dict[str, int] = {}
+    """The number of machines in each pool, which the final step checks."""
 
     @property
     def releases(self) -> dict[str, str]:

@@ -363,7 +363,7 @@ def go_back(draft: Draft, to: Mapping[tuple[str, str], Version]) -> None:
         return
     retired = set()
     for component, host in to:
-        old = _predecessor(state, host) if component == API_SERVER else ""
+        old = marks.predecessors(state).get(host) if component == API_SERVER else None
         if old and (not state.balancer or state.balancer_member(old) is not None):
             _old_machine_again(draft, old, host)
             retired.add(host)
@@ -390,14 +390,6 @@ def go_back(draft: Draft, to: Mapping[tuple[str, str], Version]) -> None:
             why="Back to the old binary, which knows everything that was stored meanwhile.",
             disruption=disruption(server.host, draft.state, draft.config),
         )
-
-
-def _predecessor(state: ClusterState, host: str) -> str:
-    """Return the API server of the same base name whose machine still stands, "" for none."""
-    if not marks.made_by_pawl(host):
-        return ""
-    others = [a.host for a in state.api_servers if a.host != host]
-    return next((o for o in others if marks.base(o) == marks.base(host)), "")
 
 
 def _old_machine_again(draft: Draft, old: str, new: str) -> None:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import cast
 
 from pawl.model.actions import AnyAction, StageBinaries
+from pawl.model.actions.action import AddMachine
 from pawl.model.binaries import Binaries
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.graceful_stop import GracefulStop
@@ -89,6 +90,8 @@ class Draft:
 
         `keep` adds the step even though its end state stands now, for a state that will not last.
         """
+        if isinstance(action, AddMachine):
+            self._assert_name_is_free(action)
         stands = (
             action.lies_there(self.state, self.binaries)
             if isinstance(action, StageBinaries)
@@ -123,6 +126,24 @@ class Draft:
             self.frontier = (step_id,)
         else:
             self._row.append(step_id)
+
+    def _assert_name_is_free(self, action: AddMachine) -> None:
+        """Refuse a replacement whose name belongs to a machine that replaces another host, or none.
+
+        That machine would be mistaken for the replacement, and the pool would lose a machine.
+        """
+        state, name = self.state, action.machine
+        machine = state.machine(name)
+        if machine and machine.replaces in (action.replaces, action.predecessor_id(state)):
+            return
+        if machine or state.node(name) or state.api_server(name):
+            part = "control-plane" if action.ON_CONTROL_PLANE else "nodes"
+            self.refuse(
+                f"The replacement for {action.replaces} would be named {name}, but another machine "
+                f"has or gets that name. Plan with `--strategy {part}=in-place`, or rename one of "
+                "the machines.",
+                "P007",
+            )
 
     def _assert_invariants(self, step_id: str, action: AnyAction) -> None:
         """Refuse a step that would break one. Where a run that was cut off has left another machine

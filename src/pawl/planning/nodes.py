@@ -194,21 +194,10 @@ def go_back(draft: Draft, nodes: Sequence[Node], target: Version, *, replace: bo
                 disruption=disruption(draft, node.host or node.name, _restarts(draft, node)),
             )
             continue
-        if not _predecessor(draft, node):
+        old = marks.predecessors(draft.state).get(node.host or node.name)
+        if not any((n.host or n.name) == old for n in draft.state.nodes):
             _add_batch(draft, draft.state.pool_of(node), [node], target)
         _retire_batch(draft, [node], target)
-
-
-def _predecessor(draft: Draft, node: Node) -> Node | None:
-    """Return the other node of the same base name that still stands."""
-    return next(
-        (
-            n
-            for n in draft.state.nodes
-            if n.name != node.name and marks.base(n.name) == marks.base(node.name)
-        ),
-        None,
-    )
 
 
 def _open(draft: Draft, leaving: Sequence[Node], target: Version) -> None:

@@ -44,6 +44,7 @@ from pawl.planning.ways_back.ways import with_exits
 from pawl.rules import checks, skew
 from pawl.rules.experience import Experience
 from pawl.rules.plan_evidence import PlanEvidence
+from pawl.rules.pool_sizes import pool_sizes
 from pawl.rules.root_causes import OUTAGES, root_causes
 from pawl.rules.versions import running, version_of
 
@@ -134,8 +135,8 @@ def plan(
     except ValueError as error:
         raise Refused(
             [
-                f"A name or version contains characters that pawl does not allow ({error}). Use "
-                "letters, digits, dots, dashes and underscores."
+                f"PAWL-P001 A name or version contains a character that is not allowed ({error}). "
+                "Use letters, digits, dots, dashes and underscores."
             ]
         ) from error
 
@@ -290,6 +291,7 @@ def source_of(state: ClusterState) -> Source:
         members={m.host: m.member_id for m in state.members},
         disks={h.name: h.etcd_data for h in state.hosts if h.etcd_data},
         leaders=leaders(state),
+        pool_sizes=pool_sizes(state),
         cordoned={n.name: n.unschedulable for n in state.nodes},
     )
 

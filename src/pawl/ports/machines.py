@@ -21,12 +21,14 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     `versions`: {"kubernetes": "1.37.0", "etcd": "3.6.14"}; `flags`: {"kube-apiserver":
     ("--emulated-version=1.36",)} as cloud-init would set them. `epoch` is that of the pawl process,
     which the machine is born with: it refuses an older process from its first second, before its
-    maker could claim it.
+    maker could claim it. `replaces` identifies the machine that the new one replaces; the provider
+    stores it and returns it as `Machine.replaces`.
     """
 
     versions: dict[str, str]
     flags: dict[str, tuple[str, ...]] = {}
     epoch: int = 0
+    replaces: str = ""
 
 
 class Machines(Protocol):

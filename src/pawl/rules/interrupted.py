@@ -4,8 +4,9 @@ After a crash something may be down that pawl itself has stopped: a member betwe
 binary and its start, an API server that was drained, a new machine that is still booting. A plan
 made then must finish that first instead of refusing because of it. A fault looks alike, so each
 predicate asks for evidence: the host has on record that a pawl process stopped the unit; or it is
-inactive, not failed, in the middle of an upgrade (another version lies beside it, or the machine
-carries a name that only pawl gives). Without such evidence it is a fault, and the plan is refused.
+inactive, not failed, in the middle of an upgrade (another version lies beside it, or the provider
+records that pawl created the machine to replace one that still exists). Without such evidence it is
+a fault, and the plan is refused.
 """
 
 from __future__ import annotations
@@ -92,13 +93,13 @@ def server(a: ApiServer, state: ClusterState) -> bool:
         return False
     ours = (
         _versions_beside(a.host, "kube-apiserver", state)
-        or marks.made_by_pawl(a.host)
+        or _is_new(a.host, state)
         or replaced(a.host, state)
     )
     if not ours:
         return False
     stopped = _stopped_in_order(a.host, "kube-apiserver", state)
-    booting = marks.made_by_pawl(a.host) and not a.ready
+    booting = _is_new(a.host, state) and not a.ready
     return stopped or booting or (bool(state.balancer) and ordered_out)
 
 
@@ -107,10 +108,10 @@ def controller(c: Controller, state: ClusterState) -> bool:
     if c.healthy and c.version is not None:
         return False
     if _stopped_in_order(c.host, c.component, state) and (
-        _versions_beside(c.host, c.component, state) or marks.made_by_pawl(c.host)
+        _versions_beside(c.host, c.component, state) or _is_new(c.host, state)
     ):
         return True
-    return marks.made_by_pawl(c.host) or replaced(c.host, state)
+    return _is_new(c.host, state) or replaced(c.host, state)
 
 
 def out_of_service(state: ClusterState, target: Target) -> list[str]:
@@ -119,14 +120,19 @@ def out_of_service(state: ClusterState, target: Target) -> list[str]:
     return sorted(hosts | {a.host for a in state.api_servers if server(a, state)})
 
 
-def node(n: Node) -> bool:
-    """Return whether pawl cordoned the node, or made its machine and never saw it Ready."""
-    return marks.ours(n) or (not n.ready and marks.made_by_pawl(n.name))
+def node(n: Node, state: ClusterState) -> bool:
+    """Return whether pawl cordoned the node, or it is an unfinished replacement and not Ready."""
+    return marks.ours(n) or (not n.ready and _is_new(n.host or n.name, state))
+
+
+def _is_new(host: str, state: ClusterState) -> bool:
+    return host in marks.predecessors(state)
 
 
 def replaced(host: str, state: ClusterState) -> bool:
     """Return whether another machine has taken this one's place."""
-    return any(m.name != host and marks.base(m.name) == marks.base(host) for m in state.machines)
+    names = (host, marks.identity(state, host))
+    return any(m.name != host and m.replaces in names for m in state.machines)
 
 
 def unexplained(state: ClusterState, target: Target) -> tuple[Unread, ...]:
@@ -138,6 +144,6 @@ def explained(unread: Unread, state: ClusterState, target: Target) -> bool:
     """Return whether a source is unread only because an unfinished step stopped it."""
     hosts = out_of_service(state, target)
     hosts += [c.host for c in state.controllers if controller(c, state)]
-    hosts += [n.host or n.name for n in state.nodes if node(n)]
-    hosts += [n.name for n in state.nodes if node(n)]
+    hosts += [n.host or n.name for n in state.nodes if node(n, state)]
+    hosts += [n.name for n in state.nodes if node(n, state)]
     return any(names(unread, h) for h in hosts)

@@ -65,6 +65,7 @@ class SimHost:
     processor: str = ""
     up: bool = True
     machine_id: str = ""
+    replaces: str = ""
     boot_id: str = ""
     hostname: str = ""
     """What it calls itself, "" for its name."""

@@ -253,6 +253,7 @@ def _machines(world: World) -> tuple[Machine, ...]:
             identity=h.machine_id,
             running=h.up,
             versions=_image(h.current),
+            replaces=h.replaces,
         )
         for h in sorted(world.hosts.values(), key=lambda h: h.name)
     )

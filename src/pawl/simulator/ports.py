@@ -258,6 +258,7 @@ def make(world: World, name: str, role: str, pool: str, image: Image) -> SimHost
         pool=pool,
         up=False,
         machine_id=f"machine-{name}",
+        replaces=image.replaces,
         epochs={world.epoch_file: image.epoch},
     )
     by_daemonset = any(h.pods for h in world.hosts.values())  # as kubeadm runs kube-proxy

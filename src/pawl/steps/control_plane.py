@@ -31,6 +31,7 @@ async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
                 versions={"kubernetes": action.target},
                 flags=dict.fromkeys(CONTROL_PLANE, emulate) if emulate else {},
                 epoch=epoch,
+                replaces=action.predecessor_id(ctx.state),
             )
             known = await machines.add(name, "control-plane", action.pool, image)
     await claim(ctx, name)

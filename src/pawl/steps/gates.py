@@ -34,6 +34,7 @@ from pawl.ports.observer import Part
 from pawl.rules import checks, gate_condition, interrupted, invariants, skew
 from pawl.rules.checks import hosts
 from pawl.rules.drift import names
+from pawl.rules.pool_sizes import shrinkage_blocker, shrunken_pools
 from pawl.rules.root_causes import root_causes
 from pawl.rules.run_view import UNHEALTHY, RunView
 from pawl.steps import etcd_health, programs, startup
@@ -319,7 +320,7 @@ async def check_landed(action: Landed, ctx: Context) -> str:
     ctx.evidence("after", ctx.state)
     return (
         "every object runs the planned version, and what pawl had changed was given back."
-        f"{_joined(ctx)}"
+        f"{_joined(ctx)}{''.join(f' {it}' for it in shrunken_pools(ctx.plan, ctx.state))}"
     )
 
 
@@ -366,6 +367,8 @@ async def _not_landed(action: Landed, ctx: Context) -> str:
     ]
     if short:
         return f"not landed: {', '.join(short)}. Look at it, then: pawl resume."
+    if shrunken := shrinkage_blocker(ctx.plan, state):
+        return shrunken
     kept = [
         n.name
         for n in state.nodes

@@ -223,7 +223,11 @@ async def add_node(action: AddNode, ctx: Context) -> str:
     if not any(m.name == action.machine and m.running for m in await machines.list()):
         ordered = ctx.now()
         async with ctx.effect("add-machine", action.machine, on_host=False) as epoch:
-            image = Image(versions={"kubernetes": action.target}, epoch=epoch)
+            image = Image(
+                versions={"kubernetes": action.target},
+                epoch=epoch,
+                replaces=action.predecessor_id(ctx.state),
+            )
             await machines.add(action.machine, "worker", action.pool, image)
     await claim(ctx, action.machine)
     ready = partial(node_at, action.machine, action.target)

@@ -23,6 +23,8 @@ NAME, VERSION, EPOCH = "pawl:name", "pawl:kubernetes", "pawl:epoch"
 FLAGS = "pawl:flags:"
 """What a machine is born with: its name, the release, the epoch of the pawl process, and after
 `FLAGS` the component whose extra flags the tag holds."""
+REPLACES = "pawl:replaces"
+"""The tag that records which instance pawl created this one to replace."""
 WANTS, HOLDS = "pawl:wants", "pawl:holds"
 """Notes of pawl on the group alone: the size that it is to have with the new machine, and the
 processes that pawl has suspended."""

@@ -152,7 +152,7 @@ class AwsMachines:
             )
             if over:
                 flags = [k for k in group.tags if k.startswith(groups.FLAGS)]
-                notes = (groups.NAME, groups.WANTS, groups.HOLDS)
+                notes = (groups.NAME, groups.REPLACES, groups.WANTS, groups.HOLDS)
                 await groups.wipe(self._aws, group, *notes, *flags)
             else:
                 rest = " ".join(p for p in group.holds if p not in on)
@@ -196,6 +196,7 @@ class AwsMachines:
             groups.NAME: name,
             groups.VERSION: image.versions["kubernetes"],
             groups.EPOCH: str(image.epoch),
+            groups.REPLACES: image.replaces,
             **{f"{groups.FLAGS}{c}": " ".join(flags) for c, flags in image.flags.items()},
         }
         await groups.write(self._aws, group.name, {groups.WANTS: str(wants)}, born=False)
@@ -287,7 +288,7 @@ class AwsMachines:
         usual = {k: v for k, v in group.usual().items() if group.tags.get(k) != v}
         await groups.write(self._aws, name, usual, born=True)
         flags = [k for k in group.tags if k.startswith(groups.FLAGS) and k not in group.usual()]
-        await groups.wipe(self._aws, group, groups.NAME, groups.WANTS, *flags)
+        await groups.wipe(self._aws, group, groups.NAME, groups.REPLACES, groups.WANTS, *flags)
 
     def _fact(self, config: AwsGroupConfig, instance: Instance) -> Machine:
         """One that pawl has ordered runs for pawl only once it can log in there."""
@@ -299,6 +300,7 @@ class AwsMachines:
             roles=(config.role,),
             pool=config.pool,
             identity=instance.id,
+            replaces=instance.tags.get(groups.REPLACES, ""),
             running=serves and (not ordered or self._arrivals.knows(instance.id, instance.address)),
             versions=dict.fromkeys(OF_ROLE[config.role], instance.version)
             if instance.version

@@ -14,6 +14,7 @@ from typing import ClassVar
 import msgspec
 
 from pawl.model.binaries import Place
+from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.names import Name, OptionalName, OptionalVersion, VersionText
 from pawl.model.version import Minor, Version, arrived
@@ -121,6 +122,11 @@ class AddMachine(Action, frozen=True, kw_only=True):
     @property
     def place(self) -> str:
         return self.machine
+
+    def predecessor_id(self, state: ClusterState) -> str:
+        """Return the value that the provider records in `Machine.replaces`."""
+        node = state.node(self.replaces)
+        return marks.identity(state, (node.host if node else "") or self.replaces)
 
     def during(self, state: ClusterState) -> ClusterState:
         return self.made(state, ready=False)

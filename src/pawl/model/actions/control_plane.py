@@ -60,7 +60,9 @@ class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-pl
         balancer = (entry,) if state.balancer else ()
         roles = ("control-plane",)
         host = Host(name=name, address="", roles=roles, pool=self.pool, reachable=ready)
-        state = edits.made(state, host, self.target, CONTROL_PLANE, flags)
+        state = edits.made(
+            state, host, self.target, CONTROL_PLANE, flags, self.predecessor_id(state)
+        )
         return replace(
             state,
             api_servers=(*state.api_servers, server),

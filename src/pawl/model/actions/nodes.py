@@ -35,7 +35,7 @@ class AddNode(AddMachine, frozen=True, kw_only=True, tag="add-node"):
         proxy = version if "kube-proxy" in components else None
         node = Node(name=name, host=name, kubelet=version, kube_proxy=proxy, ready=ready)
         host = Host(name=name, address="", roles=("worker",), pool=self.pool, reachable=True)
-        state = edits.made(state, host, version, components)
+        state = edits.made(state, host, version, components, replaces=self.predecessor_id(state))
         return replace(state, nodes=(*(n for n in state.nodes if n.name != name), node))
 
 

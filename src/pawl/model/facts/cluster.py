@@ -309,7 +309,8 @@ class Host(Fact, frozen=True, kw_only=True):
 
 class Machine(Fact, frozen=True, kw_only=True):
     """A machine as its provider sees it. `versions` is what its image holds, by component;
-    `replaced_by` what may replace it just now beside pawl, and how to stop that."""
+    `replaced_by` what may replace it just now beside pawl, and how to stop that. `replaces` is
+    the `Image.replaces` that pawl created it with, or "" if pawl did not create it."""
 
     name: str
     address: str
@@ -319,6 +320,7 @@ class Machine(Fact, frozen=True, kw_only=True):
     running: bool = True
     versions: dict[str, str] = {}
     replaced_by: str = ""
+    replaces: str = ""
 
 
 class DisruptionBudget(Fact, frozen=True, kw_only=True):

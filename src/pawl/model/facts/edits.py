@@ -121,6 +121,7 @@ def made(
     version: str,
     components: Collection[str],
     in_use: tuple[str, ...] = (),
+    replaces: str = "",
 ) -> ClusterState:
     """Add a new machine whose image holds this version of the components."""
     ready: dict[str, Sums] = {version: {}}
@@ -134,6 +135,7 @@ def made(
         roles=new.roles,
         pool=new.pool,
         versions=dict.fromkeys(components, version),
+        replaces=replaces,
     )
     state = gone(state, new.name)
     return replace(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from pawl.model.facts.cluster import Node, Taint
+from pawl.model.facts.cluster import ClusterState, Node, Taint
 from pawl.model.version import Version
 
 OWNER_PREFIX = "pawl:"
@@ -41,7 +41,8 @@ TEMPORARY_CHANGE_WAS = "pawl.dev/temporary-change-was"
 """Labels beside it: the run whose it is, and what stood there before."""
 VICTIM = "victim"
 
-_GENERATION = re.compile(r"-v\d{3,}$")
+_GENERATION = re.compile(r"-v1\d{3,}$")
+"""The suffix for a Kubernetes 1.x release. It does not match names such as gpu-v100."""
 
 
 def ours(node: Node) -> bool:
@@ -86,10 +87,24 @@ def successor(name: str, version: str) -> str:
 
 
 def base(name: str) -> str:
-    """Return the machine's name without the version that pawl appended."""
+    """Return the name without the suffix that `successor` appends. It proves no ownership."""
     return _GENERATION.sub("", name)
 
 
-def made_by_pawl(name: str) -> bool:
-    """Return whether the machine's name ends with a version as pawl appends it."""
-    return _GENERATION.search(name) is not None
+def identity(state: ClusterState, host: str) -> str:
+    """Return the provider's ID of a host, or the host's name if the provider has none."""
+    machine = state.machine(host)
+    return (machine.identity if machine else "") or host
+
+
+def predecessors(state: ClusterState) -> dict[str, str]:
+    """Map each machine that pawl created to the host that it replaces, if that host still exists.
+
+    These are the unfinished replacements. They come from the provider's record
+    (`Machine.replaces`), never from the names.
+    """
+    names = (*(a.host for a in state.api_servers), *(n.host or n.name for n in state.nodes))
+    existing = {m.identity: m.name for m in state.machines if m.identity}
+    existing |= {name: name for name in names}
+    found = ((m.name, existing.get(m.replaces, m.name)) for m in state.machines)
+    return {new: old for new, old in found if old != new}

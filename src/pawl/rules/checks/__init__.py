@@ -50,6 +50,8 @@ CODES: dict[str, str] = {
     "PAWL-P003": "the strategy cannot be used on this cluster",
     "PAWL-P004": "a step would violate a safety invariant",
     "PAWL-P005": "a downgrade is not possible",
+    "PAWL-P006": "a stored plan cannot be verified",
+    "PAWL-P007": "the name of a replacement machine is taken",
     "PAWL-K004": "a waiver covers nothing",
     "PAWL-K005": "a waiver is over",
 }

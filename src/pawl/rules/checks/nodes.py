@@ -20,7 +20,7 @@ _PRESSURE = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailabl
 @check(N001="a node is not Ready", N003="a node was left by an interrupted step")
 def ready(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
-        if interrupted.node(n):
+        if interrupted.node(n, facts.state):
             yield finding(
                 "N003",
                 f"node {n.name}",
@@ -41,7 +41,7 @@ def ready(facts: Facts) -> Iterator[Finding]:
 @check(N002="a node is cordoned by somebody else")
 def cordoned(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
-        if n.unschedulable and not interrupted.node(n):
+        if n.unschedulable and not interrupted.node(n, facts.state):
             yield finding(
                 "N002",
                 f"node {n.name}",
@@ -70,7 +70,7 @@ def versions(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_nodes:
         return
     for n in facts.state.nodes:
-        if not n.kubelet and not interrupted.node(n):
+        if not n.kubelet and not interrupted.node(n, facts.state):
             yield finding(
                 "N005",
                 f"node {n.name}",

@@ -166,7 +166,7 @@ def workloads(facts: Facts) -> Iterator[Finding]:
 
     # A node that is not Ready explains missing add-on pods, and PAWL-N001 reports it.
     nodes_ready = all(n.ready for n in facts.state.nodes)
-    draining = any(interrupted.node(n) or marks.closed(n) for n in facts.state.nodes)
+    draining = any(interrupted.node(n, facts.state) or marks.closed(n) for n in facts.state.nodes)
     for w in facts.state.workloads:
         key, subject = f"{w.namespace}/{w.kind}/{w.name}", f"{w.kind} {w.namespace}/{w.name}"
         if w.ready < w.desired:
