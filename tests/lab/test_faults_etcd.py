@@ -183,6 +183,7 @@ def test_the_new_binary_goes_back_to_the_old_one_when_it(
     assert re.search(sentence.format(host=host), why), why
     assert f"etcd {versions[host]} runs there again, healthy, on the same data" in why
     assert f"`journalctl -u etcd.service` on {host}" in why
+    assert ("  | panic" in why) == ("panic" in when_run), why
     assert cluster.etcd_versions() == versions
     assert {h: cluster.since(h, "etcd") for h in others} == before
     assert cluster.ssh(host, "readlink /opt/pawl/etcd/current") == versions[host]

@@ -97,9 +97,15 @@ def describe_command(argv: Sequence[object], stdin: object = "", level: int = CH
             words[:4] = ["/bin/sh", _script_name(words[2])]
         elif words[1:2] in ([], ["-s"]) and isinstance(stdin, str) and stdin:
             words[:3] = ["/bin/sh", _script_name(stdin)]
-    text = shlex.join(redact_arguments(words))
+    text = _command_line(tuple(words))
     is_long_read = level < CHANGE and len(text) > MAX_READ_LENGTH
     return f"{text[:MAX_READ_LENGTH]} ..." if is_long_read else text
+
+
+@lru_cache(maxsize=1024)
+def _command_line(words: tuple[str, ...]) -> str:
+    """Return the redacted command on one line. Cached because polls repeat the same command."""
+    return line(shlex.join(redact_arguments(words)))
 
 
 @lru_cache(maxsize=256)

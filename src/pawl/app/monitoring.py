@@ -42,12 +42,12 @@ class _Monitor(Progress):
 
     def begins(self, plan: Plan, done: frozenset[str]) -> None:
         self._view = run_view.RunView()
-        self._enter("reading the cluster state", self._clock.now())
+        self.enter("reading the cluster state", self._clock.now())
         self._progress.begins(plan, done)
 
     def event(self, event: AnyEvent) -> None:
         self._view = run_view.apply(self._view, event)
-        self._enter("reading the cluster state", event.at)
+        self.enter("reading the cluster state", event.at)
         if _log.isEnabledFor(logging.INFO):
             _log.info("%s", _describe(event))
         self._progress.event(event)
@@ -57,14 +57,14 @@ class _Monitor(Progress):
 
     def ends(self, result: Result | None) -> None:
         self._view = run_view.RunView()
-        self._enter("running the final checks and stopping the prober", self._clock.now())
+        self.enter("running the final checks and stopping the prober", self._clock.now())
         self._progress.ends(result)
 
     def says(self, line: str) -> None:
         _log.info("%s", line)
         self._progress.says(line)
 
-    def _enter(self, phase: str, now: float) -> None:
+    def enter(self, phase: str, now: float) -> None:
         self._phase, self._phase_started = phase, now
 
     async def send_heartbeats(self) -> None:
@@ -87,6 +87,9 @@ async def with_heartbeat(
     cluster: Cluster, progress: Progress, phase: str, work: Callable[[Progress], Awaitable[T]]
 ) -> T:
     """Run `work` and send heartbeats until it ends. `phase` describes how the work begins."""
+    if isinstance(progress, _Monitor):  # nested, as in an automatic rollback
+        progress.enter(phase, cluster.clock.now())
+        return await work(progress)
     monitor = _Monitor(progress, cluster.clock, phase)
     return await beside(monitor.send_heartbeats, lambda: work(monitor))
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from pawl.model.errors import PASSWORD
-
 REDACTED = "[redacted]"
 
 _SECRET_NAME = (
@@ -34,12 +32,12 @@ _PATTERNS = tuple(
         rf"""({_SECRET_NAME}\\?["']?[ \t]*[=:][ \t]*){_SCHEME}{_VALUE}""",
         rf"((?<![\w-])--[\w-]{{0,40}}?{_SECRET_NAME} +)(?!-){_VALUE}",
         r"(\bBearer +)[\w.~+/=-]+",
-        r"()(?<=://)[^\s/@]+(?=@)",
-        rf"()(?:{PASSWORD.pattern})",
+        r"()(?<=://)[^\s/@]++(?=@)",
+        r"()(?<=://)[^\s/?#:]*+:\S{0,300}(?=@)",  # a password may contain slashes
         r"(?i)([?&](?:sig|key|code|[\w-]{0,20}signature)=)[^&\s]+",
         # The path of a webhook URL is its credential. Paths of the Kubernetes API are not.
         r"(?i)(https?://(?=\S{0,200}?hook)[^\s/]+/)(?!api/v1/|apis/)[^\s\"'`]+",
-        r"()\beyJ[\w-]{8,}\.[\w.-]+",  # JSON Web Tokens, such as those of service accounts
+        r"()(?<![\w-])eyJ[\w-]{8,}+\.[\w.-]+",  # JSON Web Tokens, such as those of service accounts
         r"()\b[a-z0-9]{6}\.(?=[a-z]*\d)[a-z0-9]{16}\b",  # kubeadm bootstrap tokens
         r"()\b(?:gh[pousr]_|github_pat_|glpat-|xox[a-z]-|hvs\.|AKIA|ASIA)[\w-]{12,}",
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -15,6 +16,7 @@ from pawl.app.gitops import bundle
 from pawl.app.gitops.landing import land
 from pawl.app.gitops.promotion import Offered, promote, revert
 from pawl.app.gitops.proposing import origin, propose
+from pawl.app.monitoring import with_heartbeat
 from pawl.app.output import suggested
 from pawl.cli import exit_codes
 from pawl.cli.commands.plan import refusal_code
@@ -83,15 +85,19 @@ async def apply(
         Also where somebody has ended the run of this merge, taken it back, or upgraded further.
     """
     async with wiring.open_session(_config(environment)) as session:
-        result = await land(
+        apply = partial(
+            land,
             session,
             session.repository,
             _folder(environment),
             session.infrastructure,
             again=again,
-            progress=RunScreen(output),
             orders=signals,
             probe=probe,
+        )
+        phase = "preparing the upgrade"
+        result = await with_heartbeat(
+            session, RunScreen(output), phase, lambda p: apply(progress=p)
         )
     if result is None:
         print(f"{_name(environment)} runs these versions already", file=sys.stderr)

@@ -125,8 +125,7 @@ def facts_of(
     runs = next((c for c in found if c.state == RUNNING), None)
     facts: dict[str, Any] = {
         "pod": True,
-        "logs": f"crictl logs $(crictl ps -a -q --name '^{component}$' "
-        "--label io.kubernetes.pod.namespace=kube-system | head -n 1)",
+        "logs": f"tail /var/log/pods/kube-system_{component}-*/{component}/*.log",
         "since": runs.since if runs else placed.get(component, 0.0),
     }
     try:
