@@ -10,7 +10,10 @@ import pytest
 import yaml
 
 from pawl.adapters.hosts.runtimes.manifest import Manifest
+from pawl.adapters.kube.kubeadm_config import for_listing_images, with_api_server_flags
 from pawl.compat.app.kubeadm_config import parsed
+from pawl.model.version import Minor
+from pawl.rules.coredns import KUBEADM_VERSIONS
 from pawl.rules.kubeadm_manifests import by_hand
 from support_binaries import binaries
 
@@ -66,3 +69,22 @@ def test_flags_of_kubeadm_are_told_from_a_persons(
         assert by_hand(component, flags, config) == ()
         changed = (*flags, "--v=4", "--emulated-version=1.36")
         assert by_hand(component, changed, config) == ("--v",)
+
+
+@pytest.mark.parametrize(("api", "version"), [("v1beta3", "1.36.0"), ("v1beta4", "1.37.0")])
+def test_images_are_listed_with_the_edited_cluster_configuration(
+    api: str, version: str, tmp_path: Path
+) -> None:
+    kubeadm = binaries("kubeadm", version, tmp_path / "bin") / "kubeadm"
+    config = (
+        f"apiVersion: kubeadm.k8s.io/{api}\nkind: ClusterConfiguration\n"
+        "kubernetesVersion: v1.31.0\nimageRepository: mirror.example\n"
+        "dns: {imageRepository: dns.example}\n"
+    )
+    config = with_api_server_flags(config, ["--shutdown-delay-duration=5s"])
+    argv = [kubeadm, "config", "images", "list", "--config", "/dev/stdin"]
+    text = for_listing_images(config, version)
+    done = subprocess.run(argv, input=text, check=True, capture_output=True, text=True)
+    coredns = KUBEADM_VERSIONS[Minor.parse(version)]
+    expected = {f"mirror.example/kube-proxy:v{version}", f"dns.example/coredns:v{coredns}"}
+    assert expected <= set(done.stdout.split())

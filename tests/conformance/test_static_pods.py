@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 import stat
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -261,3 +262,14 @@ async def test_an_image_that_would_start_another_program_than_is_compared(
     with pytest.raises(StepFailed, match="may start another program than /usr/local/bin/etcd"):
         await pods.stage("h1", "etcd", "3.7.0", [replace(f, path=released) for f in FILES], 1)
     assert not await pods.sums("h1", "etcd", "3.7.0")
+
+
+async def test_host_without_crictl_is_read_from_its_manifests(
+    connections: Connections, layout: LayoutConfig, server: SshConfig
+) -> None:
+    if shutil.which("crictl") or Path("/run/containerd/containerd.sock").exists():
+        pytest.skip("this machine has a container runtime")
+    (Path(server.key).parent / "sshd-bin/crictl").unlink()
+    host = await HostReader(connections, layout, "/nonexistent", 10.0).read(H1)
+    assert host.missing_tools == ("crictl",)
+    assert (host.of("etcd").state, host.of("etcd").runs) == ("up", "3.6.14")

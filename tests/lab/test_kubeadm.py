@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -109,6 +110,36 @@ def test_certificate_broken_after_approval_stops_the_run_before_any_stop(
     assert f"PAWL-H003 certificate {KUBELET_CONF} on cp-2" in run.why()
     assert run.done("stop", "switch", "cordon", "drain-balancer") == []
     assert cluster.since("cp-2", "kubelet") == started
+
+
+def kubeadm_config(cluster: Cluster) -> dict[str, Any]:
+    query = ("get", "configmap", "kubeadm-config", "-o", "jsonpath={.data.ClusterConfiguration}")
+    return dict(yaml.safe_load(cluster.ssh("cp-1", *KUBECTL, "-n", "kube-system", *query)))
+
+
+def set_kubeadm_config(cluster: Cluster, config: dict[str, Any]) -> None:
+    patch = json.dumps({"data": {"ClusterConfiguration": yaml.safe_dump(config)}})
+    command = ("-n", "kube-system", "patch", "configmap", "kubeadm-config", "-p", patch)
+    cluster.ssh("cp-1", *KUBECTL, *command)
+
+
+def test_missing_coredns_image_stops_the_run_during_staging(
+    kubeadm_lab: Lab, tmp_path: Path
+) -> None:
+    """kubeadm-config names a path under which the registry has no CoreDNS."""
+    cluster = Cluster(kubeadm_lab, tmp_path)
+    pawl, config = cluster.operator(), kubeadm_config(cluster)
+    set_kubeadm_config(cluster, config | {"dns": {"imageRepository": "registry.k8s.io/absent"}})
+    try:
+        pawl.plan("--to", "1.37.0", "--etcd", "3.6.14", "--strategy", "nodes=in-place")
+        run = PawlRun(pawl, "--no-probe")
+        assert run.finish() != 0, run.said()
+        pawl("abort")
+    finally:
+        set_kubeadm_config(cluster, config)
+    assert "images/1.37.0/stage" in run.why()
+    assert "cannot pull registry.k8s.io/absent/coredns:v1.14.6" in run.why()
+    assert run.done() == run.done("stage")
 
 
 AGENT = """\
@@ -221,10 +252,15 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
     kubeadm_lab: Lab, tmp_path: Path
 ) -> None:
     """It takes up the API servers as the test before has left them. Then the workers and the
-    add-ons go back, and forward again on new machines."""
+    add-ons go back, and forward again on new machines. Two hosts have no crictl."""
     two_left = {"limits": {"min_api_servers": 2}}
     cluster, began = Cluster(kubeadm_lab, tmp_path), time.time()
     pawl = cluster.operator(policy=two_left, probes=PROBES)
+    config = kubeadm_config(cluster)
+    del config["apiServer"]["extraArgs"]  # as if pawl had set the shutdown flags
+    set_kubeadm_config(cluster, config)
+    for host in ("cp-2", "worker-1"):
+        cluster.ssh(host, "mv $(command -v crictl) /root/crictl")
     before = pawl.whole()
     pawl.plan("--to", "1.37.0", "--etcd", "3.6.14", "--strategy", "nodes=in-place")
     killed = PawlRun(pawl)
@@ -242,6 +278,9 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
     assert {n["kubelet"] for n in after["nodes"]} == {"1.37.0"}
     assert not any(n["unschedulable"] for n in after["nodes"])
     assert {b["admin"] for b in after["balancer"]} == {"ready"}
+    for host in ("cp-1", "cp-2", "cp-3"):
+        diff = cluster.ssh(host, "kubeadm", "upgrade", "diff").splitlines()
+        assert [line for line in diff if line.startswith(("+", "-"))] == [], diff
 
     done = Counter(
         (e["step"], e["effect"], e["target"])

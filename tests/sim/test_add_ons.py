@@ -71,7 +71,8 @@ async def test_each_is_installed_once_in_its_turn_wherever_the_run_is_killed() -
     cluster, cut = small(CILIUM, INGRESS), CutEach()
     plan = planned(cluster, UP)
     ids = [s.id for s in plan.steps]
-    assert ids[1:3] == ["add-ons/cilium-1.18.3/install", "add-ons/cilium-1.18.3/soak"]
+    assert ids[1] == "images/1.37.0/stage"
+    assert ids[2:4] == ["add-ons/cilium-1.18.3/install", "add-ons/cilium-1.18.3/soak"]
     assert ids[-3:-1] == ["add-ons/ingress-2.0.0/install", "add-ons/ingress-2.0.0/soak"]
     for process in count():
         with suppress(Crash):
@@ -238,7 +239,8 @@ def test_a_dry_run_lists_the_installation() -> None:
 
     ended, changes, _ = twin.rehearse(*run_virtual(seen()))
     assert ended.outcome == "done", ended.why
-    assert changes[0].identity == ("install-add-on", f"{CILIUM.workload} 1.18.3")
+    first = next(change for change in changes if change.verb != "stage")
+    assert first.identity == ("install-add-on", f"{CILIUM.workload} 1.18.3")
 
 
 @pytest.mark.parametrize(("workers", "said"), [(1, "worker-1 is the only worker"), (2, "none")])

@@ -15,6 +15,7 @@ from pawl.model.binaries import Binaries
 from pawl.model.errors import Refused
 from pawl.model.facts import edits
 from pawl.model.facts.cluster import (
+    INSPECTION_FAILED,
     AddOn,
     BalancerMember,
     Certificate,
@@ -105,6 +106,11 @@ def of(**changes: object) -> Callable[[], ClusterState]:
 
 def part(name: str, component: str, **changes: object) -> Callable[[], ClusterState]:
     return lambda: edits.installed(cluster(), name, component, **changes)
+
+
+NEWER_COREDNS = AddOn(
+    workload="kube-system/Deployment/coredns", images=(("coredns", "coredns/coredns:1.15.0"),)
+)
 
 
 def sized(**sizes: object) -> Callable[[], ClusterState]:
@@ -331,6 +337,9 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H017", W, part("cp-1", "kube-scheduler", pod=True, flags=("--v=4",)), GOAL),
     ("H018", B, part("cp-1", "kube-scheduler", pod=True, chosen=""), GOAL),
     ("H019", B, part("cp-1", "kube-scheduler", pod=True, pulls="tag"), GOAL),
+    ("H031", B, host("worker-1", missing_tools=("flock",)), GOAL),
+    ("H030", W, host("worker-1", missing_tools=("crictl",)), GOAL),
+    ("C022", W, of(add_ons=(NEWER_COREDNS,)), GOAL),
     ("H015", W, host("worker-1", awaits_reboot=True), GOAL),
     ("H016", B, of(machines=(REPLACED,)), GOAL),
     ("H009", B, part("etcd-1", "etcd", state="failed"), GOAL),
@@ -396,7 +405,7 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
     conf = config(state)
     if code == "E014":
         conf = replace(conf, backup=BackupConfig())
-    if code == "H013":
+    if code in ("H013", "H030"):
         conf = replace(conf, layout=LayoutConfig(kind="kubeadm"))
     if code == "C018":
         conf = replace(conf, api=replace(conf.api, endpoint="https://198.18.0.4:6443"))
@@ -649,3 +658,10 @@ def test_unhealthy_coredns_blocks_a_plan_that_upgrades_it() -> None:
     assert found("", edits.node(state, "worker-1", ready=False), GOAL)["PAWL-W003"] is W
     state = replace(state, add_ons=(replace(add_on, kept_by_others=True),))
     assert found("", state, GOAL)["PAWL-W003"] is W
+
+
+def test_host_whose_inspection_fails_is_not_reported_as_unreachable() -> None:
+    why = f"worker-1 {INSPECTION_FAILED} (exit status 0): systemctl is not installed"
+    unread = (Unread(source="host worker-1", why=why),)
+    codes = found("", replace(host("worker-1", reachable=False)(), unread=unread), GOAL)
+    assert ("PAWL-H001" in codes, "PAWL-H002" in codes) == (True, False)

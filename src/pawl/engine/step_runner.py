@@ -23,7 +23,7 @@ from pawl.engine.context import Context, Interrupted
 from pawl.engine.one_run import OneRun
 from pawl.engine.watchers import Watchers
 from pawl.gates.gate_watch import with_addresses
-from pawl.model.actions import BackupEtcd, Landed, StageBinaries
+from pawl.model.actions import BackupEtcd, Landed, StageBinaries, StageImages
 from pawl.model.errors import (
     ArtifactError,
     PawlError,
@@ -47,7 +47,7 @@ T = TypeVar("T")
 LOOK_AGAIN = 6
 """Times that a step is looked at again after a lost answer, before that counts as a failure."""
 UNREACHABLE_DELAY = 2.0
-BREAKABLE = (StageBinaries, BackupEtcd)
+BREAKABLE = (StageBinaries, StageImages, BackupEtcd)
 """Steps that are broken off wherever they are when the run is to stop: an upload or a download may
 take minutes, and leaves nothing but a throw-away directory."""
 LEFT = "left-out"

@@ -8,7 +8,7 @@ from anyio.abc import TaskGroup
 from pawl.engine.one_run import OneRun
 from pawl.gates.gate_watch import GateWatch, with_addresses
 from pawl.gates.silencing import Silencer
-from pawl.model.actions import StageBinaries
+from pawl.model.actions import StageBinaries, StageImages
 
 
 class Watchers:
@@ -64,6 +64,6 @@ class Watchers:
         return {
             host: with_addresses(self._cluster.state, {host})
             for step in self._live.steps.values()
-            if not isinstance(step.action, StageBinaries)
+            if not isinstance(step.action, StageBinaries | StageImages)
             for host in step.action.touches
         }

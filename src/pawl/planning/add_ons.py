@@ -14,6 +14,7 @@ from pawl.model.facts.add_ons import KUBE_PROXY, OF_KUBEADM, name_of, release_of
 from pawl.model.settings.add_ons import with_version
 from pawl.model.version import Version
 from pawl.planning.draft import Draft
+from pawl.rules import coredns
 from pawl.rules.add_ons import behind, going_along
 
 _ROLLING = "Its pods are replaced on all nodes, by its own rolling update."
@@ -29,6 +30,8 @@ def plan_kubeadms(draft: Draft, target: Version, *, nodes_change: bool) -> None:
         for a in draft.state.add_ons
         if a.workload in OF_KUBEADM and a.workload not in own and not a.kept_by_others
     }
+    if coredns.migration_obstacle(draft.state, target.minor_line):
+        old.pop(coredns.WORKLOAD, None)
     proxy = release_of(draft.state.add_on(KUBE_PROXY)) if KUBE_PROXY in old else ""
     if old and (nodes_change or (proxy and Version.parse(proxy) < target)):
         host = min(a.host for a in draft.state.api_servers)

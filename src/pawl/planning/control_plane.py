@@ -39,6 +39,7 @@ from pawl.planning.api_stops import API_SERVER, disruption
 from pawl.planning.backups import point_of_no_return
 from pawl.planning.control_plane_nodes import finish_with_kubelet, shares_restart
 from pawl.planning.draft import BEFORE_A_STOP, Draft
+from pawl.planning.kubeadm import plan_config_update
 from pawl.rules import renewal, skew
 from pawl.rules.versions import apart, version_of
 
@@ -89,6 +90,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
         if crossing and not two_step and not already:
             _direct_gate(draft, target, old)
         _swap_all(draft, target, emulate)
+        plan_config_update(draft, "control-plane")
     _finish(draft, target, old, gives_up_address)
     _controllers(draft, target)
 

@@ -48,6 +48,8 @@ class Draft:
     """Which bytes are to be installed, where that is known already."""
     graceful_stops: dict[str, GracefulStop] = field(default_factory=dict)
     """What manifests of API servers get on the way, by host."""
+    kubeadm_flags: tuple[str, ...] | None = None
+    """The API server flags in kubeadm-config, or None if the ConfigMap was not read."""
     steps: list[Step] = field(default_factory=list)
     frontier: tuple[str, ...] = ()
     etcd_with_kubelets: Version | None = None

@@ -33,7 +33,7 @@ from pawl.model.plan import Plan, Source, Step, Target, decode
 from pawl.model.release_notes import URGENT
 from pawl.model.settings.config import Config
 from pawl.model.version import Minor, Version
-from pawl.planning import add_ons, restarts
+from pawl.planning import add_ons, kubeadm, restarts
 from pawl.planning.as_planned import as_planned, leaders
 from pawl.planning.control_plane import plan_control_plane
 from pawl.planning.downtime import with_downtime
@@ -100,7 +100,10 @@ def plan(
         experience=experience or {},
         binaries=facts.binaries,
     )
+    if evidence and evidence.kubeadm:
+        draft.kubeadm_flags = evidence.kubeadm.extra_args.get("kube-apiserver", ())
     _steps(draft)
+    kubeadm.prepend_image_staging(draft, state)
     over = [f.sentence() for f in findings if f.code == accept.EXPIRED] if blockers else []
     reasons = (
         [
@@ -156,6 +159,7 @@ def _steps(draft: Draft) -> None:
     if draft.target.kubernetes:
         _kubernetes(draft, Version.parse(draft.target.kubernetes))
     add_ons.plan_own(draft, "after")
+    kubeadm.plan_config_update(draft, "landed")
     draft.add(
         "landed",
         Landed(),

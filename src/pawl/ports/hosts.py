@@ -110,6 +110,17 @@ class Kubeadm(Protocol):
         what it said last."""
         ...
 
+    async def list_images(self, host: str, version: str, config: str) -> list[str]:
+        """Return the images that the staged kubeadm of `version` lists.
+
+        `config` is the cluster's ClusterConfiguration as YAML. Raises `StepFailed`.
+        """
+        ...
+
+    async def pull_image(self, host: str, image: str) -> None:
+        """Pull an image unless the host already has it. Raises `StepFailed`."""
+        ...
+
     async def renew(self, host: str, epoch: int) -> None:
         """Have the kubeadm that is installed there renew every certificate that it has made for the
         host; nothing is restarted. Raises `StepFailed` with what it said last."""

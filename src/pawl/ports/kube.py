@@ -5,7 +5,7 @@ Eviction goes by the Eviction API alone; a 429 is the budget speaking and means 
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 import msgspec
@@ -94,6 +94,10 @@ class Kube(Protocol):
 
     async def kubeadm_config(self) -> str:
         """Return kubeadm's configuration of the cluster, as YAML; "" where there is none."""
+        ...
+
+    async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
+        """Add flags to `apiServer.extraArgs` in kubeadm-config, unless they are already set."""
         ...
 
     async def tell_kubeadm(self, version: str) -> None:

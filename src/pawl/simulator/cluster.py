@@ -169,7 +169,7 @@ class SimCluster:
                 kube_proxy="" if kubeadm else kubernetes,
             )
         for workload, name in OF_KUBEADM.items() if kubeadm else ():
-            release = kubernetes if name == "kube-proxy" else "1.14.2"
+            release = kubernetes if name == "kube-proxy" else hosts.coredns_of(kubernetes)
             images = ((name, f"registry.k8s.io/{name}:v{release}"),)
             world.add_ons[workload] = SimAddOn(workload, images)
         if control_planes:

@@ -9,8 +9,10 @@ from pawl.model.errors import ArtifactError, StepFailed, Temporary
 from pawl.model.facts.add_ons import OF_KUBEADM, at_release
 from pawl.model.facts.certificates import YEAR
 from pawl.model.facts.cluster import Sums
+from pawl.model.facts.images import short_name
 from pawl.model.version import Minor
 from pawl.ports.hosts import Delivery, KubeadmPart, Left, PlanStatus, Release, StagedFile
+from pawl.rules.coredns import KUBEADM_VERSIONS
 from pawl.simulator.machine import SimHost
 from pawl.simulator.ports import in_time
 from pawl.simulator.process import SSH, PawlProcess, SimPort
@@ -102,13 +104,19 @@ class SimHosts(SimPort):
         return f"Restored on {host}: 1000 keys at revision {expected_revision}."
 
 
+def coredns_of(kubernetes: str) -> str:
+    """Return the CoreDNS release that the simulated kubeadm of a Kubernetes version installs."""
+    minor = Minor.parse(kubernetes)
+    return KUBEADM_VERSIONS.get(minor, "1.11.1" if minor < min(KUBEADM_VERSIONS) else "1.15.0")
+
+
 def _rolled(world: World, part: KubeadmPart, version: str) -> bool:
-    """Give an add-on the image of this kubeadm; return whether that is a change. CoreDNS gets a
-    patch release for each minor; the pods of all control planes change at once."""
+    """Give an add-on the image of this kubeadm; return whether that is a change. The
+    pods of all control planes change at once."""
     found = next((a for w, a in world.add_ons.items() if OF_KUBEADM.get(w) == part), None)
     if found is None:
         return False
-    release = version if part == "kube-proxy" else f"1.14.{Minor.parse(version).minor}"
+    release = version if part == "kube-proxy" else coredns_of(version)
     workers = sum("control-plane" not in world.hosts[n.host].roles for n in world.nodes.values())
     return found.roll(at_release(found.images, release), world.now, 1 + workers)
 
@@ -131,6 +139,16 @@ class SimKubeadm(SimPort):
             world.configured.add(target)
             world.changed("kubeadm-upgrade", target)
         world.trigger("after", "kubeadm-upgrade", target)
+
+    async def list_images(self, host: str, version: str, config: str) -> list[str]:
+        await self._hosts.reach(host)
+        tags = {"kube-proxy": f"v{version}", "coredns": f"v{coredns_of(version)}", "pause": "3.10"}
+        return [f"registry.k8s.io/{name}:{tag}" for name, tag in tags.items()]
+
+    async def pull_image(self, host: str, image: str) -> None:
+        world, _ = await self._hosts.reach(host)
+        if short_name(image) in world.unpullable_images:
+            raise StepFailed(f"cannot pull {image} on {host}: not found.")
 
     async def renew(self, host: str, epoch: int) -> None:
         world, found = await self._hosts.guarded(host, epoch)

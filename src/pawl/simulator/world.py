@@ -120,6 +120,10 @@ class World:
     """By their workloads."""
     kubeadm_config: str = "1.36.0"
     """The release that kubeadm's configuration of the cluster names."""
+    kubeadm_flags: tuple[str, ...] = ()
+    """`apiServer.extraArgs` in that configuration."""
+    unpullable_images: frozenset[str] = frozenset()
+    """Short names of images that the registry does not have."""
     listens: Callable[[World, str], set[int]] = listening
     """The ports that answer on a host; a test puts another function here."""
 

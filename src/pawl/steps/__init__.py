@@ -17,6 +17,7 @@ from pawl.steps import (  # noqa: F401
     etcd_replace,
     etcd_swap,
     gates,
+    kubeadm,
     nodes,
     staging,
 )

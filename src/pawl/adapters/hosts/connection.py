@@ -33,6 +33,7 @@ from pawl.adapters.hosts.inventory import Inventory
 from pawl.adapters.hosts.kept_shell import Ended, KeptShell, TooLong
 from pawl.adapters.hosts.login import LOGIN_SECONDS, jump_host, log_in
 from pawl.model.errors import Unreachable
+from pawl.model.facts.cluster import NOT_ROOT
 from pawl.model.settings.access import SshConfig
 from pawl.model.text import line, plain
 
@@ -361,7 +362,7 @@ class Connections:
             return
         said = " ".join(err.split()) or f"exit code {asked.exit_status}"
         raise NotRoot(
-            f"{user} cannot become root on {name}: {said[:300]}; pawl needs sudo there for any "
+            f"{user} {NOT_ROOT} on {name}: {said[:300]}; pawl needs sudo there for any "
             f"command, without a password or a terminal: `{user} ALL=(root) NOPASSWD: ALL` and "
             f"`Defaults:{user} !requiretty` in /etc/sudoers.d/pawl"
         )

@@ -19,6 +19,13 @@ first_line() { # KEY FILE DEFAULT
 	say "$1" "$line"
 }
 
+for tool in base64 find flock grep sed sha256sum stat timeout; do
+	command -v "$tool" >/dev/null || say missing-tool "$tool"
+done
+say cri-client "${cri_client-}" # see crictl.sh
+[ -n "${cri_client-}" ] || say missing-tool crictl
+[ ! -S "${containerd_socket-}" ] || [ -S /run/crio/crio.sock ] || command -v ctr >/dev/null || say missing-tool ctr
+
 say clock "$(date +%s.%N)"
 first_line machine-id /etc/machine-id ''
 first_line boot-id /proc/sys/kernel/random/boot_id ''
@@ -101,7 +108,9 @@ if [ -n "$pods" ]; then
 	# what became of the last one it knows some moments later. CRI-O is asked each time, also where containerd was before.
 	tasks=''
 	[ -S /run/crio/crio.sock ] || tasks=$(stat -c %.Y /run/containerd/io.containerd.runtime.v2.task/k8s.io 2>/dev/null)
-	if [ -z "$tasks" ] || [ "$tasks" != "$known" ]; then
+	if [ -z "${cri_client-}" ]; then
+		tasks=''
+	elif [ -z "$tasks" ] || [ "$tasks" != "$known" ]; then
 		# The kubelet alone writes these labels, and only it runs pods of kube-system for everybody.
 		set -- ps -a -o json --label io.kubernetes.pod.namespace=kube-system
 		containers=$(crictl "$@" 2>/dev/null) || containers=$(crictl "$@") || exit 0 # it has said why, and nothing is known
@@ -120,7 +129,7 @@ fi
 }
 # shellcheck disable=SC2086
 shown=$(TZ=UTC systemctl show -p Id -p LoadState -p ActiveState -p NRestarts -p StateChangeTimestamp -p ActiveEnterTimestamp -p MainPID -- $units 2>/dev/null) || {
-	echo "its systemd does not answer" >&2
+	if command -v systemctl >/dev/null; then echo "its systemd does not answer"; else echo "systemctl is not installed"; fi >&2
 	exit 0
 }
 # Where a unit is down it matters whether the whole host is: then that says nothing of the unit.

@@ -21,7 +21,7 @@ from pawl.adapters.hosts.etcd_settings import EtcdSettingsReader
 from pawl.adapters.hosts.runtimes import flagsfile, pods
 from pawl.adapters.hosts.startup import inspection
 from pawl.model.errors import Unreachable
-from pawl.model.facts.cluster import Host, Installed, ProcessState, Sums
+from pawl.model.facts.cluster import INSPECTION_FAILED, Host, Installed, ProcessState, Sums
 from pawl.model.facts.etcd_settings import EtcdSettings
 from pawl.model.processors import in_go
 from pawl.model.settings.layout import COMPONENTS, CONTROL_PLANE, WORKER, LayoutConfig
@@ -108,7 +108,7 @@ class HostReader:
         )
         if not ran.out.rstrip().endswith("\nend"):
             raise Unreachable(
-                f"{host.name} did not finish telling its facts (code {ran.code}): {ran.said[-300:]}"
+                f"{host.name} {INSPECTION_FAILED} (exit status {ran.code}): {ran.said[-300:]}"
             )
         out = self._with_pods(host.name, ran.out)
         with answer_of(host.name):  # in a thread: however long it takes, the Lease is renewed
@@ -180,6 +180,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
     files: dict[str, list[str]] = {}
     disk_free: dict[str, int] = {}
     single: dict[str, str] = {}
+    missing_tools: list[str] = []
     stopped: set[str] = set()
     placed: dict[str, float] = {}
     executables: dict[str, str] = {}
@@ -204,6 +205,8 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 placed[component] = float(_whole(changed) or 0)
             case "program", [component, path, said] if layout.program_of(component):
                 programs[component] = path, reported(said.rpartition(" ")[2]) or ""
+            case "missing-tool", [tool]:
+                missing_tools.append(one_line(tool))
             case "stopped", [component]:
                 stopped.add(component)
             case "unit", [unit, active, restarts, since, executable] if unit in component_of:
@@ -223,12 +226,19 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         directory = posixpath.join(layout.root, component, version)
         ready = told[component].setdefault("ready", {})
         ready[version] = still_as_compared(directory, record, stamps)
-    seen = pods.Seen(single.get("containers", ""), single.get("images", ""))
+    seen = pods.Seen(
+        single.get("containers", ""),
+        single.get("images", ""),
+        queried="crictl" not in missing_tools,
+    )
     for component, lines in files.items():
         content = "\n".join(lines)
         if layout.is_pod(component):
             told[component] |= pods.facts_of(component, host.node_name, content, placed, seen)
             told[component]["by_pawl"] = component in stopped and component not in placed
+            if single.get("cri-client", "crictl") != "crictl":
+                logs = f"/var/log/pods/kube-system_{component}-*/{component}/*.log"
+                told[component]["logs"] = f"tail -n 50 {logs}"
         else:
             variable = layout.variable_of(component)
             told[component]["flags"] = flagsfile.parse(content, variable)
@@ -258,6 +268,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         ),
         disk_free=disk_free,
         etcd_data=single.get("etcd-data"),
+        missing_tools=tuple(missing_tools),
         clock_offset=_offset(clock, before, after),
         cgroup_version=_whole(single.get("cgroup", "")),
         kernel=single.get("kernel", ""),

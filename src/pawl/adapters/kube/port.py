@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Any
 
 from pawl.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
+from pawl.adapters.kube.kubeadm_config import with_api_server_flags
 from pawl.adapters.kube.objects import (
     Anything,
     Attachment,
@@ -220,8 +222,18 @@ class ApiKube:
         named = reported(found[1]) if (found := _RELEASE.search(text)) else None
         if named is None or Version.parse(named) >= Version.parse(version):
             return
-        now = {KUBEADM: _RELEASE.sub(f"kubernetesVersion: v{version}", text)}
-        body = {"metadata": {"resourceVersion": read.metadata.resource_version}, "data": now}
+        await self._write_kubeadm_config(read, _RELEASE.sub(f"kubernetesVersion: v{version}", text))
+
+    async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
+        read = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        text = (read.data or {}).get(KUBEADM, "")
+        if (changed := with_api_server_flags(text, flags)) != text:
+            await self._write_kubeadm_config(read, changed)
+
+    async def _write_kubeadm_config(self, read: ConfigMapPart, text: str) -> None:
+        """Replace the ClusterConfiguration, unless the ConfigMap has changed since it was read."""
+        metadata = {"resourceVersion": read.metadata.resource_version}
+        body = {"metadata": metadata, "data": {KUBEADM: text}}
         if not await self._client.done("PATCH", _CONFIG, body, 409, patch=True):
             raise Temporary("somebody else changes kubeadm-config", delay=1.0)
 

@@ -200,9 +200,10 @@ def _corefiles(facts: InventoryFacts, found: Sequence[Client]) -> Iterator[Findi
             )
         if unknown:
             yield Finding(
-                code="PAWL-A006", severity=Severity.INFO, subject=subject,
-                message=f"nothing is known about the plugins {', '.join(unknown)}.",
-                remedy="Look them up in the release notes of your CoreDNS build.",
+                code="PAWL-A006", severity=Severity.WARNING, subject=subject,
+                message=f"the CoreDNS migration library does not cover the plugins "
+                f"{', '.join(unknown)}, so kubeadm keeps their configuration unchanged.",
+                remedy="Check that the new CoreDNS image includes these plugins and their options.",
             )  # fmt: skip
 
 

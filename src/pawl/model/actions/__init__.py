@@ -26,12 +26,15 @@ from pawl.model.actions.etcd_cluster import (
 )
 from pawl.model.actions.etcd_member import ReplaceEtcdMachine, SwapEtcdMember
 from pawl.model.actions.gates import Landed, PointOfNoReturn, Preflight, Soak
+from pawl.model.actions.kubeadm import StageImages, UpdateKubeadmConfig
 from pawl.model.actions.nodes import AddNode, CloseNodes, OpenNodes, RetireNode, SwapNode
 from pawl.model.actions.staging import StageBinaries
 
 AnyAction = (
     Preflight
     | StageBinaries
+    | StageImages
+    | UpdateKubeadmConfig
     | BackupEtcd
     | MoveEtcdLeader
     | SwapEtcdMember

@@ -19,6 +19,9 @@ from pawl.model.text import line
 
 CONTROL_PLANE_POOL = "control-plane"
 """The role of a control plane, and the pool of its node."""
+INSPECTION_FAILED = "accepted the SSH connection, but the inspection script failed"
+NOT_ROOT = "cannot become root"
+"""Phrases in `Unread.why` that identify a host whose SSH server did answer."""
 
 
 class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
@@ -288,6 +291,8 @@ class Host(Fact, frozen=True, kw_only=True):
     asks: dict[str, str] = {}
     manifests: dict[str, tuple[str, ...]] = {}
     missing: dict[str, str] = {}
+    missing_tools: tuple[str, ...] = ()
+    """Tools that pawl's scripts need. Includes crictl only if ctr cannot replace it."""
     clock_offset: float | None = None
     cgroup_version: int | None = None
     kernel: str = ""

@@ -43,6 +43,16 @@ def image_of(image: str, version: str) -> str:
     return f"{found['name']}:{before}{version}{behind}"
 
 
+def is_image_name(text: str) -> bool:
+    """Return whether the text is a tagged image name that is safe to pass as an argument."""
+    return bool(_TAG.fullmatch(text) and re.fullmatch(r"[\w.:/@-]{1,512}", text, re.ASCII))
+
+
+def short_name(image: str) -> str:
+    """Return "coredns" for "registry.k8s.io/coredns/coredns:v1.14.6"."""
+    return image.rpartition("/")[2].partition(":")[0]
+
+
 def digest_of(image: str) -> str:
     """Return the digest in a name such as "etcd:3.6.8-0@sha256:…", "" where it has none."""
     return image.partition("@")[2]

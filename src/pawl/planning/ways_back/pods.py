@@ -13,8 +13,15 @@ from pawl.model.settings.layout import RESTORE_MANIFESTS, LayoutConfig
 ASIDE = RESTORE_MANIFESTS
 LIST = (
     "PATH=$PATH:/usr/local/bin:/opt/bin; "
-    "list() { crictl ps -q --label io.kubernetes.pod.namespace=kube-system "
-    '--label "io.kubernetes.container.name=$1"; }; '
+    "list() { if command -v crictl >/dev/null; then "
+    "crictl ps -q --label io.kubernetes.pod.namespace=kube-system "
+    '--label "io.kubernetes.container.name=$1"; else '
+    "tasks=$(ctr -n k8s.io tasks ls) && all=$(ctr -n k8s.io containers ls -q "
+    """'labels."io.kubernetes.pod.namespace"==kube-system,"""
+    """labels."io.kubernetes.container.name"=='"$1") || return; """
+    'for id in $all; do case $tasks in *"$id "*) echo "$id" ;; esac; done; fi; }; '
+    'stop() { if command -v crictl >/dev/null; then crictl stop "$@"; '
+    'else for id; do ctr -n k8s.io tasks kill "$id"; done; fi; }; '
 )
 """Any pod may have a container of that name, and `sudo` may not find crictl (adapters/hosts)."""
 STOP = LIST + (
@@ -32,7 +39,7 @@ CHOOSE = (
 keeps its form, as in `facts.images.image_of`."""
 START = LIST + (
     'if test -e "$2/$3.yaml"; then mv -- "$2/$3.yaml" "$1"; '
-    'else ids=$(list "$3"); test -z "$ids" || crictl stop $ids; fi'
+    'else ids=$(list "$3"); test -z "$ids" || stop $ids; fi'
 )
 
 

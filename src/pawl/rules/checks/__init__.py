@@ -18,6 +18,7 @@ from pawl.rules.checks import (
     in_use,
     nodes,
     notes,
+    prerequisites,
     startup,
     static_pods,
     workloads,
@@ -29,6 +30,7 @@ __all__ = ["CODES", "Facts", "FlagComplaint", "run"]
 SUBJECTS = (
     hosts,
     startup,
+    prerequisites,
     static_pods,
     etcd,
     etcd_version,

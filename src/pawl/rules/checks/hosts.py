@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from pawl.model.binaries import Place, approved, installed
 from pawl.model.facts import epochs
-from pawl.model.facts.cluster import ClusterState, Host
+from pawl.model.facts.cluster import INSPECTION_FAILED, NOT_ROOT, ClusterState, Host
 from pawl.model.findings import Finding, finding
 from pawl.model.plan import Target
 from pawl.model.settings.config import Config
@@ -46,6 +46,9 @@ def reachable(facts: Facts) -> Iterator[Finding]:
         a = facts.state.api_server(host.name)
         if a is not None and interrupted.server(a, facts.state):
             continue
+        causes = [u.why for u in facts.state.unread if u.source == f"host {host.name}"]
+        if any(INSPECTION_FAILED in why or NOT_ROOT in why for why in causes):
+            continue  # SSH works, and H001 reports the actual cause
         yield finding(
             "H002",
             f"host {host.name}",

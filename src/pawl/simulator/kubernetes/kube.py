@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from pawl.model.errors import Unreachable
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import Taint
+from pawl.model.facts.flags import with_absent
 from pawl.model.version import Version
 from pawl.ports.kube import Evicted, Pod, ReplicaStatus
 from pawl.ports.watch import (
@@ -67,8 +68,17 @@ class SimKube(SimPort):
         return ReplicaStatus(ready=ready, wanted=wanted, pending=pending)
 
     async def kubeadm_config(self) -> str:
-        named = (await self._called()).kubeadm_config
-        return f"kind: ClusterConfiguration\nkubernetesVersion: v{named}\n"
+        world = await self._called()
+        pairs = (flag.removeprefix("--").split("=", 1) for flag in world.kubeadm_flags)
+        arguments = ", ".join(f"{{name: {name}, value: {value}}}" for name, value in pairs)
+        return (
+            f"kind: ClusterConfiguration\nkubernetesVersion: v{world.kubeadm_config}\n"
+            f"apiServer: {{extraArgs: [{arguments}]}}\n"
+        )
+
+    async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
+        world = await self._called()
+        world.kubeadm_flags = with_absent(world.kubeadm_flags, flags)
 
     async def tell_kubeadm(self, version: str) -> None:
         world = await self._called()

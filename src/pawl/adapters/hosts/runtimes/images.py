@@ -18,7 +18,9 @@ from pawl.adapters.hosts import hashing
 from pawl.adapters.hosts.runtimes.pods import ENDPOINT
 from pawl.adapters.hosts.ssh import SshHosts
 from pawl.model.errors import StepFailed
+from pawl.model.facts.images import is_image_name
 
+LIST_SECONDS = 60.0
 IDENTITY = f"""\
 {ENDPOINT}identity() {{ # IMAGE: its ID; fails where the host has none of that name
 	crictl inspecti --output go-template --template '{{{{.status.id}}}}' "$1" 2>/dev/null
@@ -31,6 +33,7 @@ EXTRACT = (
     + hashing.WRITE
     + resources.files("pawl.adapters.hosts").joinpath("extract.sh").read_text()
 )
+PULL = IDENTITY + resources.files("pawl.adapters.hosts").joinpath("pull.sh").read_text()
 COMPARE = f"""\
 {IDENTITY}set -e
 [ -s "$2/{RECORD}" ] || exit 0
@@ -84,3 +87,31 @@ async def demand_same(
             f"{image} on {host} is not the image any more whose programs were compared with the "
             "plan: somebody has given its name to another. Find out who, then: pawl resume."
         )
+
+
+async def pull(hosts: SshHosts, host: str, image: str, seconds: float) -> None:
+    """Pull an image unless the host has it. Raises `StepFailed` if it cannot be pulled."""
+    try:
+        await hosts.run(host, ["/bin/sh", "-c", PULL, "sh", image], seconds=seconds)
+    except StepFailed as error:
+        raise StepFailed(
+            f"cannot pull {image} on {host}: {error}. Push the image to that registry or load it "
+            "on the node, then run `pawl resume`."
+        ) from error
+
+
+async def list_with_kubeadm(hosts: SshHosts, host: str, kubeadm: str, config: str) -> list[str]:
+    """Return the images that the kubeadm binary at the given path lists for a configuration.
+
+    The configuration may contain secrets, so it is passed on standard input. `cat` provides a
+    pipe, because /dev/stdin cannot be opened if it is a socket.
+    """
+    argv = ["/bin/sh", "-c", 'cat | "$1" config images list --config /dev/stdin', "sh", kubeadm]
+    ran = await hosts.connections.run(host, argv, timeout=LIST_SECONDS, stdin=config)
+    listed = ran.out.split()
+    if ran.code != 0 or not listed or not all(map(is_image_name, listed)):
+        raise StepFailed(
+            f"`kubeadm config images list` failed on {host}: {ran.said or 'unexpected output'}. "
+            "Check the kubeadm-config ConfigMap, then run `pawl resume`."
+        )
+    return listed

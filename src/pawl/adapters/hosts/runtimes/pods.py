@@ -11,6 +11,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Mapping
+from importlib import resources
 from typing import Any, TypeVar
 
 import msgspec
@@ -19,22 +20,8 @@ from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.model.errors import StepFailed
 from pawl.model.facts.images import digest_of, version_of
 
-ENDPOINT = """\
-PATH=$PATH:/usr/local/bin:/opt/bin
-named=''
-[ ! -r /etc/crictl.yaml ] || while read -r key named; do
-	[ "$key" != runtime-endpoint: ] || break
-done </etc/crictl.yaml
-named=${named#[\\"\\']}
-named=${named%[\\"\\']}
-[ -S "${named#unix://}" ] || for socket in /run/containerd/containerd.sock /run/crio/crio.sock; do
-	[ ! -S "$socket" ] ||
-		export CONTAINER_RUNTIME_ENDPOINT="unix://$socket" IMAGE_SERVICE_ENDPOINT="unix://$socket"
-done
-"""
-"""Before any `crictl` in a script: it is told whom to ask where its configuration names no socket
-that is there: many still have the one of dockershim. kubespray puts it where `sudo` does not look
-on every distribution; on Flatcar that is /opt/bin."""
+ENDPOINT = resources.files("pawl.adapters.hosts").joinpath("crictl.sh").read_text()
+"""The prologue of every script that calls `crictl`."""
 RUNNING = "CONTAINER_RUNNING"
 _T = TypeVar("_T")
 _POD, _CONTAINER = "io.kubernetes.pod.name", "io.kubernetes.container.name"
@@ -78,8 +65,9 @@ class _Images(msgspec.Struct):
 class Seen:
     """What the container runtime said; nothing where it did not answer."""
 
-    def __init__(self, containers: str, images: str) -> None:
-        """Both are JSON in base64."""
+    def __init__(self, containers: str, images: str, *, queried: bool = True) -> None:
+        """Both are JSON in base64. `queried` is false on a host without a runtime client."""
+        self.queried = queried
         self.containers = _decoded(containers, _Containers).containers
         self.images = _decoded(images, _Images).images
 
@@ -138,8 +126,10 @@ def facts_of(
         facts["pulls"] = manifest.pulls
     if runs:
         facts["runs"] = seen.version(runs, image)
+    elif not seen.queried and component in placed:
+        facts["runs"] = facts.get("chosen", "")  # the manifest is the only evidence (PAWL-H030)
     if component in placed:
-        facts["state"] = "up" if runs else "starting"
+        facts["state"] = "up" if runs or not seen.queried else "starting"
         facts["restarts"] = _restarts(found, placed[component])
     else:
         facts["state"] = "stopping" if runs else "down"

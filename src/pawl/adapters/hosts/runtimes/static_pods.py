@@ -24,6 +24,7 @@ from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.adapters.hosts.runtimes.pods import ENDPOINT
 from pawl.adapters.hosts.runtimes.units import Units
 from pawl.adapters.hosts.ssh import SshHosts
+from pawl.adapters.kube import kubeadm_config
 from pawl.model.errors import StepFailed, Temporary
 from pawl.model.facts import kubeadm_flags
 from pawl.model.facts.cluster import Sums
@@ -83,12 +84,6 @@ for name; do
 	[ ! -f "$file" ] || printf '%s  %s\\n' "$(digest <"$file")" "$name"
 done
 """
-PULL_PROXY = f"""\
-{ENDPOINT}name=$(crictl images | sed -n 's,^\\([^ ]*/kube-proxy\\) .*,\\1,p' | head -n 1)
-[ -z "$name" ] || crictl inspecti "$name:v$1" >/dev/null 2>&1 ||
-	timeout 60 crictl pull "$name:v$1" || true
-"""
-"""While a node pulls the image of its next kube-proxy it has none: for 20 s on busy workers."""
 UNPACK = f"""\
 {hashing.WRITE}cd -- "$1"
 shift
@@ -122,9 +117,6 @@ class StaticPods:
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
     ) -> None:
         if not self._layout.is_pod(component):
-            if component == "kubelet":
-                argv = ["/bin/sh", "-c", PULL_PROXY, "sh", version]
-                await self._hosts.run(host, argv, seconds=self._timeouts.stage)
 
             async def upload(directory: str) -> None:
                 await self._bring(host, component, directory, files)
@@ -309,6 +301,14 @@ class StaticPods:
             stdin=hashing.listed(release.files),
             timeout=KUBEADM_SECONDS,
         )
+
+    async def list_images(self, host: str, version: str, config: str) -> list[str]:
+        kubeadm = posixpath.join(self._directory("kubelet", version), "kubeadm")
+        config = kubeadm_config.for_listing_images(config, version)
+        return await images.list_with_kubeadm(self._hosts, host, kubeadm, config)
+
+    async def pull_image(self, host: str, image: str) -> None:
+        await images.pull(self._hosts, host, image, self._timeouts.stage)
 
     async def renew(self, host: str, epoch: int) -> None:
         await self._hosts.guarded(host, epoch, "renew", timeout=RENEW_SECONDS)

@@ -1,0 +1,62 @@
+"""Check the tools that pawl needs on hosts, and kubeadm's prerequisites for CoreDNS."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pawl.model.facts import stacked
+from pawl.model.findings import Finding, finding
+from pawl.model.version import Minor
+from pawl.rules import coredns
+from pawl.rules.checks.facts import Facts, check
+
+
+@check(H030="the container runtime cannot be queried without crictl")
+def runtime_client(facts: Facts) -> Iterator[Finding]:
+    """Find kubeadm nodes that have neither crictl nor a containerd that `ctr` can reach."""
+    if facts.config.layout.kind != "kubeadm":
+        return
+    for node in facts.state.nodes:
+        host = facts.state.host(node.host)
+        if host is None or "crictl" not in host.missing_tools or "ctr" in host.missing_tools:
+            continue
+        static_pods = bool(stacked.pods_of(host.name, facts.state))
+        effect = "inspect its static pods" if static_pods else "pull images on it in advance"
+        yield finding(
+            "H030",
+            f"host {host.name}",
+            f"has no crictl and no containerd socket for ctr, so pawl cannot {effect}.",
+            "Install crictl (the cri-tools package).",
+            warn=not static_pods or node.runtime.startswith("containerd:"),
+        )
+
+
+@check(H031="a required tool is not installed on a host")
+def required_tools(facts: Facts) -> Iterator[Finding]:
+    """Find hosts without a tool that pawl's scripts run. Only static pods need `ctr`."""
+    for host in facts.state.hosts:
+        optional = {"crictl"} if stacked.pods_of(host.name, facts.state) else {"crictl", "ctr"}
+        if tools := ", ".join(tool for tool in host.missing_tools if tool not in optional):
+            yield finding(
+                "H031",
+                f"host {host.name}",
+                f"lacks tools that the upgrade runs: {tools}.",
+                f"Install {tools} on the host.",
+            )
+
+
+@check(C022="kubeadm cannot upgrade CoreDNS")
+def coredns_migration(facts: Facts) -> Iterator[Finding]:
+    """Warn if the plan leaves CoreDNS unchanged because kubeadm would fail to migrate it."""
+    found = facts.state.add_on(coredns.WORKLOAD)
+    configured = any(own.workload == coredns.WORKLOAD for own in facts.config.add_ons)
+    if not facts.touches_nodes or found is None or found.kept_by_others or configured:
+        return
+    if obstacle := coredns.migration_obstacle(facts.state, Minor.parse(facts.target.kubernetes)):
+        yield finding(
+            "C022",
+            "CoreDNS",
+            f"{obstacle}, so the plan leaves it unchanged.",
+            "No action is needed. To upgrade it with pawl, list it under `add_ons` in pawl.yaml.",
+            warn=True,
+        )

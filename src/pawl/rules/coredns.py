@@ -1,0 +1,35 @@
+"""Decide whether kubeadm can upgrade the cluster's CoreDNS."""
+
+from __future__ import annotations
+
+from pawl.compat.inventory import corefile
+from pawl.model.facts.add_ons import release_of
+from pawl.model.facts.cluster import ClusterState
+from pawl.model.version import Minor, Version
+
+WORKLOAD = "kube-system/Deployment/coredns"
+KUBEADM_VERSIONS = {
+    Minor(1, 32): "1.11.3",
+    Minor(1, 33): "1.12.0",
+    Minor(1, 34): "1.12.1",
+    Minor(1, 35): "1.13.1",
+    Minor(1, 36): "1.14.2",
+    Minor(1, 37): "1.14.6",
+}
+"""`CoreDNSVersion` in cmd/kubeadm/app/constants of each minor version's first release."""
+
+
+def migration_obstacle(state: ClusterState, minor: Minor) -> str | None:
+    """Return why the kubeadm of `minor` cannot migrate the running CoreDNS, or None if it can.
+
+    kubeadm's migration library only upgrades from releases that it knows, and never downgrades.
+    Otherwise both its CoreDNSMigration preflight check and its addon phase fail.
+    """
+    running, bundled = release_of(state.add_on(WORKLOAD)), KUBEADM_VERSIONS.get(minor)
+    if not running or bundled is None:
+        return None
+    if Version.parse(running) > Version.parse(bundled):
+        return f"runs {running}, which is newer than the {bundled} that kubeadm {minor} installs"
+    if all(release.version != running for release in corefile.shipped().releases):
+        return f"runs {running}, which kubeadm {minor} does not recognize as a CoreDNS release"
+    return None

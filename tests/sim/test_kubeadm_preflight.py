@@ -1,0 +1,108 @@
+"""The parts of `kubeadm upgrade` that pawl performs itself: images, CoreDNS and kubeadm-config."""
+
+from __future__ import annotations
+
+import pytest
+from harness import UP, drive, planned, resume, virtual
+from msgspec.structs import replace
+
+from pawl.compat.app.kubeadm_config import parsed
+from pawl.model.actions import StageImages, UpdateKubeadmConfig, UpgradeAddOns
+from pawl.model.facts.add_ons import KUBE_PROXY
+from pawl.model.plan import Plan
+from pawl.rules import checks
+from pawl.rules.coredns import WORKLOAD as COREDNS
+from pawl.rules.plan_evidence import PlanEvidence
+from pawl.simulator.cluster import SimCluster
+
+FLAGS = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
+
+
+def staged_images(plan: Plan) -> dict[str, tuple[str, ...]]:
+    (action,) = [s.action for s in plan.steps if isinstance(s.action, StageImages)]
+    return action.hosts
+
+
+@pytest.mark.parametrize("image", ["coredns", "kube-proxy", "pause"])
+def test_missing_image_stops_the_run_before_anything_changes(image: str) -> None:
+    @virtual
+    async def go() -> None:
+        cluster = SimCluster(kubeadm=True, elections=None, etcd=1, control_planes=1, workers=1)
+        cluster.world.unpullable_images = frozenset({image})
+        plan = planned(cluster, UP)
+        ended = await drive(cluster, plan)
+        assert (ended.outcome, f"/{image}:" in ended.why) == ("failed", True), ended.why
+        assert {change.verb for change in cluster.world.changes} <= {"stage"}
+        cluster.world.unpullable_images = frozenset()
+        resume(cluster)
+        assert (await drive(cluster, plan, holder="again")).outcome == "done"
+
+    go()
+
+
+@virtual
+async def test_images_are_pulled_only_where_they_are_needed() -> None:
+    cluster = SimCluster(kubeadm=True, elections=None, etcd=1, control_planes=1, workers=1)
+    del cluster.world.add_ons[KUBE_PROXY]
+    assert staged_images(planned(cluster, UP)) == {
+        "pause": ("cp-1",),
+        "coredns": ("cp-1", "worker-1"),
+    }
+
+
+@pytest.mark.parametrize("tag", ["v1.15.0", "v1.12.99"], ids=["newer", "unknown"])
+def test_coredns_that_kubeadm_cannot_migrate_is_left_unchanged(tag: str) -> None:
+    @virtual
+    async def go() -> None:
+        cluster = SimCluster(kubeadm=True, elections=None)
+        cluster.world.add_ons[COREDNS].images = (("coredns", f"mirror.example/coredns:{tag}"),)
+        plan = planned(cluster, UP)
+        assert "PAWL-C022" in {f.code for f in plan.findings}
+        (step,) = [s.action for s in plan.steps if isinstance(s.action, UpgradeAddOns)]
+        assert list(step.old) == [KUBE_PROXY]
+        assert "coredns" not in staged_images(plan)
+
+    go()
+
+
+@virtual
+async def test_flags_that_pawl_sets_are_added_to_kubeadm_config_once() -> None:
+    cluster = SimCluster(kubeadm=True, elections=None, workers=2)
+    target = replace(UP, etcd="", only=("control-plane",))
+    assert (await drive(cluster, planned(cluster, target))).outcome == "done"
+    assert cluster.world.kubeadm_flags == FLAGS
+
+    async def updates() -> list[UpdateKubeadmConfig]:
+        evidence = PlanEvidence(kubeadm=parsed(await cluster.session().kube.kubeadm_config()))
+        steps = planned(cluster, replace(target, only=()), evidence=evidence).steps
+        return [s.action for s in steps if isinstance(s.action, UpdateKubeadmConfig)]
+
+    assert await updates() == []
+    cluster.world.kubeadm_flags = FLAGS[:1]
+    assert await updates() == [UpdateKubeadmConfig(flags=FLAGS[1:])]
+
+
+@pytest.mark.parametrize(
+    ("host", "runtime", "blocks"),
+    [
+        ("cp-1", "cri-o://1.36", True),
+        ("worker-1", "cri-o://1.36", False),
+        ("cp-1", "containerd://2", False),
+    ],
+)
+def test_missing_crictl_blocks_only_control_planes_with_cri_o(
+    host: str, runtime: str, blocks: bool
+) -> None:
+    @virtual
+    async def go() -> None:
+        cluster = SimCluster(kubeadm=True, elections=None)
+        state = cluster.state()
+        hosts = (
+            replace(h, missing_tools=("crictl",)) if h.name == host else h for h in state.hosts
+        )
+        nodes = (replace(node, runtime=runtime) for node in state.nodes)
+        state = replace(state, hosts=tuple(hosts), nodes=tuple(nodes))
+        findings = checks.run(checks.Facts(state=state, target=UP, config=cluster.config))
+        assert [f.refuses for f in findings if f.code == "PAWL-H030"] == [blocks]
+
+    go()

@@ -1,0 +1,62 @@
+"""Editing the ClusterConfiguration of the kubeadm-config ConfigMap."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+
+from pawl.adapters.kube.kubeadm_config import with_api_server_flags
+from pawl.compat.app.kubeadm_config import parsed
+from pawl.model.errors import StepFailed
+from pawl.model.facts.images import is_image_name
+
+FLAGS = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
+
+
+def config(version: str, rest: str) -> str:
+    return f"apiVersion: kubeadm.k8s.io/{version}\nkind: ClusterConfiguration\n{rest}\n"
+
+
+@pytest.mark.parametrize(("version", "kind"), [("v1beta3", dict), ("v1beta4", list)])
+@pytest.mark.parametrize("rest", ["", "apiServer: {}", "apiServer:", "apiServer: {extraArgs: ~}"])
+def test_flags_are_added_in_the_format_of_the_api_version(
+    version: str, kind: type, rest: str
+) -> None:
+    changed = with_api_server_flags(config(version, rest), FLAGS)
+    assert isinstance(yaml.safe_load(changed)["apiServer"]["extraArgs"], kind)
+    read = parsed(changed)
+    assert read
+    assert read.extra_args["kube-apiserver"] == FLAGS
+    assert with_api_server_flags(changed, FLAGS) == changed
+
+
+@pytest.mark.parametrize(
+    ("version", "arguments"),
+    [
+        ("v1beta3", '{v: "1e3", shutdown-delay-duration: 9s}'),
+        ("v1beta4", '[{name: v, value: "1e3"}, {name: shutdown-delay-duration, value: 9s}]'),
+    ],
+)
+def test_existing_values_keep_their_value_and_spelling(version: str, arguments: str) -> None:
+    text = config(version, f"apiServer:\n  extraArgs: {arguments}")
+    changed = with_api_server_flags(text, FLAGS)
+    read = parsed(changed)
+    assert read
+    assert read.extra_args["kube-apiserver"] == (
+        "--v=1e3",
+        "--shutdown-delay-duration=9s",
+        FLAGS[1],
+    )
+    assert '"1e3"' in changed
+
+
+@pytest.mark.parametrize("text", ["", "[", config("v1beta4", "apiServer: {extraArgs: {v: a}}")])
+def test_invalid_configuration_is_not_rewritten(text: str) -> None:
+    with pytest.raises(StepFailed, match="kubeadm-config"):
+        with_api_server_flags(text, FLAGS)
+
+
+@pytest.mark.parametrize("text", ["--help:1", 'a"b:1', "a;b:1", "pause", "a,b:1"])
+def test_unsafe_image_names_from_a_host_are_rejected(text: str) -> None:
+    assert is_image_name("mirror.example:5000/coredns/coredns:v1.14.6")
+    assert not is_image_name(text)
