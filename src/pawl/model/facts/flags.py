@@ -76,7 +76,7 @@ def with_flag(flags: Iterable[str], name: str, value: str) -> tuple[str, ...]:
 def with_absent(flags: Iterable[str], more: Iterable[str]) -> tuple[str, ...]:
     """Return the flags, with those of `more` that they do not set yet."""
     listed = tuple(flags)
-    return (*listed, *(f for f in more if value_of(listed, name_of(f)) is None))
+    return (*listed, *(f for f in normal(more) if value_of(listed, name_of(f)) is None))
 
 
 def without_flag(flags: Iterable[str], name: str) -> tuple[str, ...]:
