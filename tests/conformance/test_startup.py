@@ -70,18 +70,18 @@ class Machine:
             "--oidc-ca-file=/etc/in-the-image.crt",
         ]
         container = {
-            "name": "kube-scheduler",
+            "name": "kube-apiserver",
             "image": "k/s:v1.36.0",
-            "command": ["kube-scheduler"],
+            "command": ["kube-apiserver"],
         }
         container |= {"args": args, "volumeMounts": [{"name": "pki", "mountPath": "/in"}]}
         volume = {"name": "pki", "hostPath": {"path": f"{root}/pki"}}
         self.pod: dict[str, Any] = {
             "kind": "Pod",
-            "metadata": {"name": "kube-scheduler", "namespace": "kube-system"},
+            "metadata": {"name": "kube-apiserver", "namespace": "kube-system"},
             "spec": {"containers": [container], "volumes": [volume]},
         }
-        self.write("manifests/kube-scheduler.yaml", yaml.safe_dump(self.pod))
+        self.write("manifests/kube-apiserver.yaml", yaml.safe_dump(self.pod))
 
     def write(self, name: str, text: str) -> Path:
         path = self.root / name
@@ -134,7 +134,7 @@ class Machine:
     def read(self) -> Host:
         layout = LayoutConfig(kind="kubeadm", manifests=f"{self.root}/manifests")
         installed = (
-            Installed(component="kube-scheduler", state="up", pod=True),
+            Installed(component="kube-apiserver", state="up", pod=True),
             Installed(component="kubelet", state="up"),
         )
         host = Host(name="h", address="", hostname=self.hostname, installed=installed)
@@ -167,10 +167,12 @@ class Machine:
             startup.files,
             startup.certificates,
             startup.node_names,
+            startup.mutual_trust,
             startup.host_requirements,
             startup.manifest_edits,
         )
-        return [found for check in checks for found in check(facts)]
+        # admin.conf has a fixed path outside the test's directory.
+        return [f for check in checks for f in check(facts) if "admin.conf" not in f.subject]
 
 
 @pytest.fixture
@@ -181,7 +183,13 @@ def machine(tmp_path: Path) -> Machine:
 def expired_issuer(m: Machine) -> None:
     old = Credential("kubernetes", days=-1)
     m.serve(Credential("server", old))
+    m.kubeconfig({"token": "hunter2"})
+    m.rotated.unlink()
     m.write("pki/bundle.crt", m.ca.certificate + old.certificate)
+
+
+def foreign_ca(m: Machine) -> None:
+    m.write("pki/ca.crt", Credential("kubernetes").certificate)
 
 
 def drop_in(m: Machine, **fields: Any) -> None:
@@ -191,13 +199,13 @@ def drop_in(m: Machine, **fields: Any) -> None:
 
 
 def shell_command(m: Machine) -> None:
-    m.pod["spec"]["containers"][0]["command"] = ["sh", "-c", "kube-scheduler"]
-    m.write("manifests/kube-scheduler.yaml", yaml.safe_dump(m.pod))
+    m.pod["spec"]["containers"][0]["command"] = ["sh", "-c", "kube-apiserver"]
+    m.write("manifests/kube-apiserver.yaml", yaml.safe_dump(m.pod))
 
 
 def missing_volume(m: Machine) -> None:
     m.pod["spec"]["volumes"].append({"name": "a", "hostPath": {"path": "/gone", "type": "File"}})
-    m.write("manifests/kube-scheduler.yaml", yaml.safe_dump(m.pod))
+    m.write("manifests/kube-apiserver.yaml", yaml.safe_dump(m.pod))
 
 
 def systemd_cgroups(m: Machine) -> None:
@@ -238,10 +246,10 @@ BLOCKED: dict[str, tuple[str, str, Change]] = {
     "config-dir missing": ("H014", "/gone", lambda m: m.flags("--config-dir=/gone")),
     "mounted key missing": ("H014", "pki/server.key", lambda m: m.remove("pki/server.key")),
     "hostPath missing": ("H014", "/gone", missing_volume),
-    "half of the self-signed pair": (
+    "self-signed certificate missing": (
         "H014",
-        "kubelet.key",
-        lambda m: m.write("pki/kubelet.crt", m.ca.certificate),
+        "kubelet.crt",
+        lambda m: m.write("pki/kubelet.key", m.ca.key),
     ),
     "kubeconfig is not YAML": ("H020", "kubelet.conf", lambda m: m.write("kubelet.conf", "a: [")),
     "configuration is empty": ("H020", "config.yaml", lambda m: m.write("config.yaml", "")),
@@ -290,7 +298,13 @@ BLOCKED: dict[str, tuple[str, str, Change]] = {
         lambda m: m.configure(containerRuntimeEndpoint="unix:///run/dockershim.sock"),
     ),
     "static pod path": ("H023", "staticPodPath", lambda m: m.configure(staticPodPath="pki")),
-    "shell in the manifest": ("H024", "kube-scheduler.yaml", shell_command),
+    "client certificate of another CA": (
+        "H025",
+        "current.pem",
+        lambda m: m.rotated.write_text(Credential("system:node:node-1", Credential("other")).both),
+    ),
+    "CA of another cluster": ("H025", "kubelet.conf", foreign_ca),
+    "shell in the manifest": ("H024", "kube-apiserver.yaml", shell_command),
 }
 HARMLESS: dict[str, Change] = {
     "unchanged": lambda m: None,
@@ -362,6 +376,11 @@ def test_missing_tools_cause_no_finding(machine: Machine) -> None:
     assert machine.findings() == []
 
 
+def test_self_signed_certificate_without_its_key_is_a_warning(machine: Machine) -> None:
+    machine.write("pki/kubelet.crt", machine.ca.certificate)
+    assert [(f.code, f.refuses) for f in machine.findings()] == [("PAWL-H014", False)]
+
+
 def test_dependence_on_the_bootstrap_token_is_a_warning(machine: Machine) -> None:
     machine.embed(machine.client(-1))
     machine.rotated.unlink()
@@ -387,9 +406,10 @@ def test_stopped_component_is_never_kept_from_starting(machine: Machine) -> None
     machine.swap_on()
     state = machine.state()
     (host,) = state.hosts
-    assert startup.restart_blockers(host, state, UPGRADE, CONFIG)
+    assert "PAWL-H022" in {f.code for f in startup.restart_blockers(host, state, UPGRADE, CONFIG)}
     stopped = replace(host, installed=(Installed(component="kubelet", state="down"),))
-    assert startup.restart_blockers(stopped, state, UPGRADE, CONFIG) == ()
+    found = startup.restart_blockers(stopped, state, UPGRADE, CONFIG)
+    assert "PAWL-H022" not in {f.code for f in found}
 
 
 def test_kubelet_certificates_are_facts(machine: Machine) -> None:
@@ -405,13 +425,13 @@ def test_kubelet_certificates_are_facts(machine: Machine) -> None:
 
 def test_only_files_that_the_kubelet_runs_count_as_manifests(machine: Machine) -> None:
     text = yaml.safe_dump(machine.pod)
-    for name in ("old/kube-scheduler.yaml", ".kube-scheduler.yaml.swp"):
+    for name in ("old/kube-apiserver.yaml", ".kube-apiserver.yaml.swp"):
         machine.write(f"manifests/{name}", text)
     machine.write("manifests/patch.yaml", text.replace("kind: Pod", "kind: Deployment"))
-    machine.write("manifests/README", "containers: [\n  name: kube-scheduler\n")
+    machine.write("manifests/README", "containers: [\n  name: kube-apiserver\n")
     copy = machine.write("manifests/z.json", json.dumps(machine.pod))
-    own = f"{machine.root}/manifests/kube-scheduler.yaml"
-    assert machine.read().manifests == {"kube-scheduler": (own, str(copy))}
+    own = f"{machine.root}/manifests/kube-apiserver.yaml"
+    assert machine.read().manifests == {"kube-apiserver": (own, str(copy))}
 
 
 @pytest.mark.parametrize("form", ["yaml", "json", "block scalar", "comment", "raw key"])

@@ -29,7 +29,7 @@ from pawl.model.facts.cluster import (
     Workload,
 )
 from pawl.model.facts.etcd_settings import EtcdSettings, Setting
-from pawl.model.facts.startup import KubeletIdentity, ProblemKind, StartupProblem
+from pawl.model.facts.startup import ApiServerTrust, KubeletIdentity, ProblemKind, StartupProblem
 from pawl.model.findings import Severity
 from pawl.model.plan import Target
 from pawl.model.settings.add_ons import AddOnConfig
@@ -329,6 +329,24 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H022", W, startup_problem("swap"), replace(GOAL, only=("etcd",))),
     ("H023", B, startup_problem("checkpoint"), GOAL),
     ("H024", B, startup_problem("manifest", "kube-apiserver"), GOAL),
+    (
+        "H025",
+        B,
+        lambda: replace(
+            cluster(),
+            hosts=tuple(
+                replace(
+                    h,
+                    kubelet_identity=KubeletIdentity(server_cas=("a",))
+                    if h.name == "worker-1"
+                    else None,
+                    api_server_trust=ApiServerTrust(serving_anchors=("b",)),
+                )
+                for h in cluster().hosts
+            ),
+        ),
+        GOAL,
+    ),
     ("H004", B, host("etcd-1", disk_free={"/": 1_000_000}), GOAL),
     ("H005", B, host("cp-1", clock_offset=-4.0), GOAL),
     ("H006", W, host("cp-1", clock_offset=None), GOAL),

@@ -24,6 +24,7 @@ GUARDS = ("PAWL-E", "PAWL-C", "PAWL-H", "PAWL-N", "PAWL-P", "PAWL-W")
 WAIVABLE_GUARDS = (
     "PAWL-H019",
     "PAWL-H023",
+    "PAWL-H025",
     "PAWL-C010",
     "PAWL-W000",
     "PAWL-W003",

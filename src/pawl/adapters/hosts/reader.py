@@ -126,6 +126,7 @@ class HostReader:
             manifests=known.manifests,
             startup_problems=known.startup_problems,
             kubelet_identity=known.kubelet_identity,
+            api_server_trust=known.api_server_trust,
             disk_free=known.disk_free,
         )
 

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import force_setattr
 
 from pawl.model.facts.etcd_settings import EtcdSettings, Setting, Source
-from pawl.model.facts.startup import KubeletIdentity, StartupProblem
+from pawl.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupProblem
 from pawl.model.text import line
 
 CONTROL_PLANE_POOL = "control-plane"
@@ -300,6 +300,7 @@ class Host(Fact, frozen=True, kw_only=True):
     certificates: tuple[Certificate, ...] = ()
     startup_problems: tuple[StartupProblem, ...] = ()
     kubelet_identity: KubeletIdentity | None = None
+    api_server_trust: ApiServerTrust | None = None
 
     @property
     def node_pool(self) -> str:

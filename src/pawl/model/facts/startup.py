@@ -26,27 +26,57 @@ class StartupProblem(msgspec.Struct, frozen=True, kw_only=True):
         component: The component, or "kubeadm" for a file that `kubeadm upgrade` reads.
         path: The file on the host that is broken or that defines the setting.
         detail: The observed condition, as part of a sentence.
-        recoverable: Whether the kubelet can try its bootstrap kubeconfig instead.
+        warning: If set, the problem is only a warning, and this describes its effect.
     """
 
     component: str
     kind: ProblemKind
     path: str
     detail: str
-    recoverable: bool = False
+    warning: str = ""
+
+
+class Authority(msgspec.Struct, frozen=True, kw_only=True):
+    """A certificate authority, by its subject and its key identifier ("" if it has none)."""
+
+    name: str
+    key_id: str = ""
+
+    def matches(self, other: Authority) -> bool:
+        """Return whether both can be the same authority."""
+        same_key = self.key_id == other.key_id or not (self.key_id and other.key_id)
+        return self.name == other.name and same_key
+
+
+class ApiServerTrust(msgspec.Struct, frozen=True, kw_only=True):
+    """The authorities of an API server. An empty field is unknown.
+
+    Attributes:
+        client_cas: The authorities in its `--client-ca-file`.
+        serving_anchors: Fingerprints of the certificates by which a client can verify it.
+    """
+
+    client_cas: tuple[Authority, ...] = ()
+    serving_anchors: tuple[str, ...] = ()
 
 
 class KubeletIdentity(msgspec.Struct, frozen=True, kw_only=True):
-    """The node name that a kubelet would use after a restart.
+    """The node name and credentials that a kubelet would use after a restart.
 
     Attributes:
         node_name: The name from `--hostname-override` or the hostname; "" if it is unknown.
         override_file: The file that sets `--hostname-override`; "" if the hostname is used.
         certificate_node: The node that the client certificate is for; "" if it names none.
         certificate_file: The file of the client certificate.
+        unknown_issuers: The issuers of the client certificate, if none is a CA on this host.
+        kubeconfig: The path of its kubeconfig.
+        server_cas: Fingerprints of the CAs in the kubeconfig.
     """
 
     node_name: str = ""
     override_file: str = ""
     certificate_node: str = ""
     certificate_file: str = ""
+    unknown_issuers: tuple[Authority, ...] = ()
+    kubeconfig: str = ""
+    server_cas: tuple[str, ...] = ()

@@ -146,20 +146,20 @@ def files(facts: Facts) -> Iterator[Finding]:
         for problem in (*missing, *host.startup_problems):
             if problem.kind in ("missing", "invalid"):
                 earlier = broken.setdefault(problem.path, problem)
-                if earlier.recoverable or not restarts(host, earlier.component):
+                if earlier.warning or not restarts(host, earlier.component):
                     broken[problem.path] = problem
         for problem in broken.values():
             effect, remedy = f"{problem.component} would not start again", "Restore the file."
             if problem.component == "kubeadm":
                 effect, remedy = "`kubeadm upgrade` would fail", _ADMIN_REMEDY
-            elif problem.recoverable:
-                effect = "the kubelet starts again only if its bootstrap credentials are valid"
+            elif problem.warning:
+                effect = problem.warning
             yield finding(
                 "H014" if problem.kind == "missing" else "H020",
                 f"{problem.path} on {host.name}",
                 f"{problem.detail}, so {effect}.",
                 remedy,
-                warn=problem.recoverable or not restarts(host, problem.component),
+                warn=bool(problem.warning) or not restarts(host, problem.component),
             )
 
 
@@ -192,6 +192,44 @@ def node_names(facts: Facts) -> Iterator[Finding]:
             "H021",
             f"kubelet on {host.name}",
             message,
+            remedy,
+            warn=not restarts(host, "kubelet"),
+            where=f"{host.name}:{where}",
+        )
+
+
+@check(H025="a kubelet and the API servers would not trust each other")
+def mutual_trust(facts: Facts) -> Iterator[Finding]:
+    """Find kubelets whose credentials on disk belong to another certificate authority."""
+    servers = [host.api_server_trust for host in facts.state.hosts if host.api_server_trust]
+    restarts = _restart_test(facts)
+    for host in facts.state.hosts if servers else ():
+        identity = host.kubelet_identity
+        if identity is None:
+            continue
+        accepted = not identity.unknown_issuers or any(
+            not server.client_cas
+            or any(ca.matches(i) for ca in server.client_cas for i in identity.unknown_issuers)
+            for server in servers
+        )
+        verifies = not identity.server_cas or any(
+            not server.serving_anchors or set(server.serving_anchors) & set(identity.server_cas)
+            for server in servers
+        )
+        if not accepted:
+            where = identity.certificate_file
+            message = "the API servers do not trust the CA that issued its client certificate"
+            remedy = "Install a client certificate that the cluster's CA has signed."
+        elif not verifies:
+            where = identity.kubeconfig
+            message = "the CA in its kubeconfig did not issue the API servers' certificates"
+            remedy = "Put the cluster's CA certificate into the kubeconfig."
+        else:
+            continue
+        yield finding(
+            "H025",
+            f"kubelet on {host.name}",
+            f"could not connect after a restart: {message}.",
             remedy,
             warn=not restarts(host, "kubelet"),
             where=f"{host.name}:{where}",
@@ -270,11 +308,17 @@ def restart_blockers(
         startup_problems=tuple(p for p in host.startup_problems if p.component not in down),
         kubelet_identity=None if "kubelet" in down else host.kubelet_identity,
     )
+    # Other hosts contribute only the authorities of their API servers.
+    others = (
+        Host(name=h.name, address=h.address, api_server_trust=h.api_server_trust)
+        for h in state.hosts
+        if h.api_server_trust and h.name != host.name
+    )
     limits = replace(config.policy.limits, certificate_days=0.0, certificate_renewal=0.0)
     facts = Facts(
-        state=replace(state, hosts=(running,)),
+        state=replace(state, hosts=(running, *others)),
         target=target,
         config=replace(config, policy=replace(config.policy, limits=limits)),
     )
-    checks = (files, certificates, node_names, host_requirements, manifest_edits)
+    checks = (files, certificates, node_names, mutual_trust, host_requirements, manifest_edits)
     return tuple(f for each in checks for f in each(facts) if f.severity is Severity.BLOCKER)

@@ -41,6 +41,7 @@ class Kubeconfig:
 
     server: str = ""
     client: Leaf | None = None
+    cas: Sequence[x509.Certificate] = ()
 
 
 @dataclass
@@ -59,9 +60,13 @@ class Inspector:
     bundles: list[tuple[str, Sequence[x509.Certificate]]] = field(default_factory=list)
     server: str | None = None
 
-    def report(self, kind: ProblemKind, path: str, detail: str) -> None:
+    def report(self, kind: ProblemKind, path: str, detail: str, warning: str = "") -> None:
         problem = StartupProblem(
-            component=self.component, kind=kind, path=line(path), detail=line(detail)
+            component=self.component,
+            kind=kind,
+            path=line(path),
+            detail=line(detail),
+            warning=warning,
         )
         self.problems.append(problem)
 
@@ -86,10 +91,11 @@ class Inspector:
             self.report("invalid", file.path, error)
         return file
 
-    def bundle(self, file: File, where: str = "") -> None:
-        """Record a file of certificate authorities."""
+    def bundle(self, file: File, where: str = "") -> Sequence[x509.Certificate]:
+        """Record and return the certificate authorities in a file."""
         if certificates := self._certificates(file, where or file.path, "CA certificate"):
             self.bundles.append((where or file.path, certificates))
+        return certificates
 
     def private_key(self, file: File, where: str = "") -> None:
         """Report a key file without a complete private key."""
@@ -134,13 +140,13 @@ class Inspector:
             found = self.read("pem", relative_to(path, section.text(name)))
             return found, found.path
 
-        self.bundle(*source(cluster, "certificate-authority"))
+        cas = self.bundle(*source(cluster, "certificate-authority"))
         self.read("path", relative_to(path, user.text("tokenFile")))
         certificate, where = source(user, "client-certificate")
         key, _ = source(user, "client-key")
         if certificate.path and not (user.text("client-key") or user.text("client-key-data")):
             self.report("invalid", file.path, "has a client certificate but no client key")
-        return Kubeconfig(cluster.text("server"), self.pair(certificate, key, where=where))
+        return Kubeconfig(cluster.text("server"), self.pair(certificate, key, where=where), cas)
 
     def _certificates(self, file: File, where: str, noun: str) -> list[x509.Certificate]:
         blocks = list(_BLOCK.finditer(file.data))
@@ -166,10 +172,10 @@ def certificate_facts(inspectors: Sequence[Inspector]) -> tuple[Certificate, ...
         for leaf in inspector.leaves:
             found += [
                 _fact(inspector.component, leaf.where, certificate, leaf.expiry, leaf.rotated)
-                for certificate in (leaf.chain[0], *_issuer(leaf.chain[0], leaf.chain[1:]))
+                for certificate in (leaf.chain[0], *issuer_of(leaf.chain[0], leaf.chain[1:]))
             ]
         for where, bundle in inspector.bundles:
-            issuers = [ca for chain in in_use for each in chain for ca in _issuer(each, bundle)]
+            issuers = [ca for chain in in_use for each in chain for ca in issuer_of(each, bundle)]
             last = max(bundle, key=lambda ca: ca.not_valid_after_utc)
             found += [_fact(inspector.component, where, ca) for ca in (*issuers, last)]
     # If several components use one file, the strictest use counts.
@@ -196,7 +202,7 @@ def _fact(
     )
 
 
-def _issuer(
+def issuer_of(
     certificate: x509.Certificate, candidates: Sequence[x509.Certificate]
 ) -> Iterator[x509.Certificate]:
     """Yield the candidate that signed a certificate; of several, the one that expires last."""

@@ -10,12 +10,13 @@ from msgspec.structs import replace
 from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.runtimes.manifest import Manifest, ManifestError
-from pawl.adapters.hosts.startup import kubelet
+from pawl.adapters.hosts.startup import kubelet, trust
 from pawl.adapters.hosts.startup.credentials import Inspector, certificate_facts
 from pawl.adapters.hosts.startup.files import SCRIPT, File, Files
 from pawl.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
 from pawl.model.errors import Unreachable
 from pawl.model.facts.cluster import Host, Installed
+from pawl.model.facts.startup import ApiServerTrust
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.text import line
 
@@ -72,7 +73,7 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
 
 def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
     """Return the host's facts as far as `files` has been read, and request further files."""
-    inspectors, identity = [], None
+    inspectors, identity, api_trust = [], None, None
     has_pods = any(it.pod for it in host.installed)
     for it in host.installed:
         if it.component == "kubectl" or not (it.flags or it.state):
@@ -85,11 +86,13 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
             identity = kubelet.inspect(inspector, launch, host.hostname, manifests)
         else:
             _check_flags(inspector, launch)
+        if it.component == "kube-apiserver":
+            api_trust = _api_server_trust(inspector, launch)
     if host.of("kube-apiserver").pod:
         inspectors.append(Inspector("kubeadm", files))
         inspectors[-1].kubeconfig(ADMIN_KUBECONFIG)
     problems = dict.fromkeys(problem for each in inspectors for problem in each.problems)
-    missing = [p for p in problems if p.kind == "missing" and not p.recoverable]
+    missing = [p for p in problems if p.kind == "missing" and not p.warning]
     return replace(
         host,
         certificates=certificate_facts(inspectors),
@@ -103,6 +106,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
         missing={problem.path: problem.component for problem in reversed(missing)},
         startup_problems=tuple(problem for problem in problems if problem not in missing),
         kubelet_identity=identity,
+        api_server_trust=api_trust,
     )
 
 
@@ -163,6 +167,19 @@ def _check_flags(inspector: Inspector, launch: Launch) -> None:
                 inspector.read("path", value.text)
         elif name in _OTHER_FILES or name.endswith(("key-file", "keyfile", "crl-file")):
             inspector.read("path", path)
+
+
+def _api_server_trust(inspector: Inspector, launch: Launch) -> ApiServerTrust:
+    client_ca = inspector.read("pem", launch.text("client-ca-file")).path
+    cas = next((bundle for where, bundle in inspector.bundles if where == client_ca), ())
+    sni = [value.text.partition(",")[0] for value in launch.values.get("tls-sni-cert-key", ())]
+    paths = {inspector.read("pem", path).path for path in (launch.text("tls-cert-file"), *sni)}
+    serving = [leaf for leaf in inspector.leaves if leaf.where in paths]
+    complete = paths == {leaf.where for leaf in serving}
+    return ApiServerTrust(
+        client_cas=tuple(map(trust.authority, cas)),
+        serving_anchors=trust.serving_anchors(inspector, serving) if complete else (),
+    )
 
 
 def _key_flag(name: str) -> str:

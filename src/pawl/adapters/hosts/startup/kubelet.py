@@ -13,7 +13,8 @@ import re
 from cryptography.x509.oid import NameOID
 from msgspec.structs import replace
 
-from pawl.adapters.hosts.startup.credentials import Inspector, Leaf, relative_to
+from pawl.adapters.hosts.startup import trust
+from pawl.adapters.hosts.startup.credentials import Inspector, Kubeconfig, relative_to
 from pawl.adapters.hosts.startup.files import File
 from pawl.adapters.hosts.startup.launch import Launch, Value
 from pawl.model.facts.startup import KubeletIdentity
@@ -91,7 +92,7 @@ def inspect(
     if not launch.text("kubeconfig"):
         return None  # a registered kubelet has this flag, so the real flags are not known
     settings = Settings(inspector, launch)
-    client = _check_client_credentials(inspector, settings)
+    credentials = _check_client_credentials(inspector, settings)
     _check_referenced_files(inspector, settings)
     if settings.complete:
         _check_swap(inspector, settings)
@@ -100,15 +101,15 @@ def inspect(
         _check_cgroup_driver(inspector, settings)
         _check_runtime_socket(inspector, settings)
         _check_static_pod_path(inspector, settings, manifests)
-    return _identity(launch, hostname, client)
+    return _identity(inspector, launch, hostname, credentials)
 
 
 def _cert_dir(launch: Launch) -> str:
     return posixpath.normpath(launch.text("cert-dir") or "/var/lib/kubelet/pki")
 
 
-def _check_client_credentials(inspector: Inspector, settings: Settings) -> Leaf | None:
-    """Check the kubeconfig and its fallbacks; return the certificate that the kubelet will use.
+def _check_client_credentials(inspector: Inspector, settings: Settings) -> Kubeconfig:
+    """Check the kubeconfig and its fallbacks; return the credentials that the kubelet will use.
 
     With `--bootstrap-kubeconfig`, the kubelet requires a valid kubeconfig or else the bootstrap
     file, even if it has a valid rotated certificate. kubeadm deletes the bootstrap file.
@@ -132,7 +133,8 @@ def _check_client_credentials(inspector: Inspector, settings: Settings) -> Leaf 
     if not can_bootstrap:
         inspector.problems += own.problems
     elif not current:
-        inspector.problems += [replace(problem, recoverable=True) for problem in own.problems]
+        effect = "the kubelet starts again only if its bootstrap credentials are valid"
+        inspector.problems += [replace(problem, warning=effect) for problem in own.problems]
 
     client = kubeconfig.client
     if client and current and client.where != path and client.chain[0] == current.chain[0]:
@@ -144,7 +146,7 @@ def _check_client_credentials(inspector: Inspector, settings: Settings) -> Leaf 
     effective = current or client
     if effective and can_bootstrap:
         effective.expiry = "degraded"  # only the API server knows whether the token is still valid
-    return effective
+    return Kubeconfig(kubeconfig.server, effective, kubeconfig.cas)
 
 
 def _check_referenced_files(inspector: Inspector, settings: Settings) -> None:
@@ -164,12 +166,18 @@ def _check_referenced_files(inspector: Inspector, settings: Settings) -> None:
         if serving := inspector.pair(store, store, "degraded"):
             serving.rotated = True
     elif settings.complete:
-        pair = [f"{_cert_dir(launch)}/kubelet.{suffix}" for suffix in ("crt", "key")]
-        # It generates a self-signed pair if both are absent, and fails if only one is.
-        if any([files.get("pem", path).ok for path in pair]):  # noqa: C419 (requests both)
-            inspector.pair(
-                inspector.read("pem", pair[0]), inspector.read("pem", pair[1]), "harmless"
-            )
+        _check_self_signed_pair(inspector, f"{_cert_dir(launch)}/kubelet")
+
+
+def _check_self_signed_pair(inspector: Inspector, stem: str) -> None:
+    """Check the default serving certificate, which is generated if both files are absent."""
+    certificate, key = (inspector.files.get("pem", f"{stem}.{end}") for end in ("crt", "key"))
+    if key.ok:
+        inspector.read("pem", certificate.path)
+    elif certificate.ok and key.status == "missing":
+        effect = "the kubelet starts again only if kubelet.crt is removed too"
+        inspector.report("missing", key.path, "does not exist", effect)
+    inspector.pair(certificate, key, "harmless")
 
 
 def _check_swap(inspector: Inspector, settings: Settings) -> None:
@@ -246,7 +254,10 @@ def _check_static_pod_path(inspector: Inspector, settings: Settings, manifests: 
         inspector.report("static-pod-path", where, detail)
 
 
-def _identity(launch: Launch, hostname: str, client: Leaf | None) -> KubeletIdentity:
+def _identity(
+    inspector: Inspector, launch: Launch, hostname: str, credentials: Kubeconfig
+) -> KubeletIdentity:
+    client = credentials.client
     override = launch.get("hostname-override") or Value()
     name = (override.text or hostname).strip().lower()
     # An in-tree cloud provider chooses the name itself, and systemd expands $ and %.
@@ -259,4 +270,8 @@ def _identity(launch: Launch, hostname: str, client: Leaf | None) -> KubeletIden
         override_file=line(override.where) if override.text else "",
         certificate_node=line(user.removeprefix(_NODE_USER)) if user.startswith(_NODE_USER) else "",
         certificate_file=line(client.where) if client else "",
+        unknown_issuers=trust.unknown_issuers(inspector, client) if client else (),
+        kubeconfig=line(launch.text("kubeconfig")),
+        # Without a client certificate, a load balancer may terminate TLS with its own certificate.
+        server_cas=tuple(map(trust.fingerprint, credentials.cas)) if client else (),
     )
