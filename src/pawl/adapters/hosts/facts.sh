@@ -22,8 +22,7 @@ first_line() { # KEY FILE DEFAULT
 for tool in base64 find flock grep sed sha256sum stat timeout; do
 	command -v "$tool" >/dev/null || say missing-tool "$tool"
 done
-say cri-client "${cri_client-}" # see crictl.sh
-[ -n "${cri_client-}" ] || say missing-tool crictl
+[ -n "${cri_client-}" ] || say missing-tool crictl # see crictl.sh
 [ ! -S "${containerd_socket-}" ] || [ -S /run/crio/crio.sock ] || command -v ctr >/dev/null || say missing-tool ctr
 
 say clock "$(date +%s.%N)"

@@ -237,9 +237,6 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         if layout.is_pod(component):
             told[component] |= pods.facts_of(component, host.node_name, content, placed, seen)
             told[component]["by_pawl"] = component in stopped and component not in placed
-            if single.get("cri-client", "crictl") != "crictl":
-                logs = f"/var/log/pods/kube-system_{component}-*/{component}/*.log"
-                told[component]["logs"] = f"tail -n 50 {logs}"
         else:
             variable = layout.variable_of(component)
             told[component]["flags"] = flagsfile.parse(content, variable)
