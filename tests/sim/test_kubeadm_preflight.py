@@ -8,12 +8,14 @@ from msgspec.structs import replace
 
 from pawl.compat.app.kubeadm_config import parsed
 from pawl.model.actions import StageImages, UpdateKubeadmConfig, UpgradeAddOns
+from pawl.model.errors import Temporary
 from pawl.model.facts.add_ons import KUBE_PROXY
 from pawl.model.plan import Plan
 from pawl.rules import checks
 from pawl.rules.coredns import WORKLOAD as COREDNS
 from pawl.rules.plan_evidence import PlanEvidence
 from pawl.simulator.cluster import SimCluster
+from pawl.simulator.world import World
 
 FLAGS = ("--shutdown-delay-duration=5s", "--shutdown-watch-termination-grace-period=2s")
 
@@ -106,3 +108,17 @@ def test_missing_crictl_blocks_only_control_planes_with_cri_o(
         assert [f.refuses for f in findings if f.code == "PAWL-H030"] == [blocks]
 
     go()
+
+
+@virtual
+async def test_node_is_uncordoned_when_its_step_runs_out_of_retries() -> None:
+    cluster = SimCluster(kubeadm=True, elections=None, workers=2)
+
+    def time_out(world: World) -> None:
+        world.on("before", "kubeadm-upgrade", "cp-3 apply 1.37.0", time_out)
+        raise Temporary("kubeadm timed out.", delay=1.0)
+
+    cluster.world.on("before", "kubeadm-upgrade", "cp-3 apply 1.37.0", time_out)
+    ended = await drive(cluster, planned(cluster, replace(UP, etcd="")))
+    assert (ended.outcome, "kubeadm timed out" in ended.why) == ("failed", True), ended.why
+    assert not any(node.unschedulable for node in cluster.state().nodes)

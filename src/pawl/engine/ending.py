@@ -11,12 +11,14 @@ from pawl.engine.one_run import OneRun
 from pawl.engine.run_journal import expired_approvals
 from pawl.engine.step_runner import ABORT, LEFT, StepRunner
 from pawl.engine.watchers import Watchers
+from pawl.model.actions import SwapNode
 from pawl.model.errors import ArtifactError, StepFailed, Unreachable
 from pawl.model.events import RunEnded
 from pawl.model.facts.cluster import ClusterState
 from pawl.planning.ways_back import ways
 from pawl.rules import dead_workers, run_view
 from pawl.rules.run_view import RunView
+from pawl.steps import nodes
 from pawl.steps.startup_failure import with_notes
 
 
@@ -34,6 +36,8 @@ class Ending:
         if outcome != "done":
             ctx = self._steps.context(self._steps.aside(LEFT), self._cluster.state)
             why = with_notes(why, *await self._leftovers.leave_none(ctx))
+            if outcome == "failed":
+                why = with_notes(why, *await self._uncordon_unchanged_nodes(ctx))
             if outcome in ("failed", "paused") and not self._plan.goes_back:
                 why = with_notes(why, dead_workers.without(self._plan, self._cluster.state))
             if outcome not in run_view.ENDED and not self._plan.goes_back:
@@ -47,6 +51,25 @@ class Ending:
         ended = RunEnded(outcome=outcome, why=why, **self._record.stamp())
         self._record.append(ended)
         return ended
+
+    async def _uncordon_unchanged_nodes(self, ctx: Context) -> list[str]:
+        """Uncordon nodes that still run their old kubelet after their step ran out of retries.
+
+        Returns a note for each node that could not be uncordoned.
+        """
+        view, notes = self._record.view(), []
+        for step in self._plan.steps:
+            action, seen = step.action, view.step(step.id)
+            if not isinstance(action, SwapNode) or not seen.attempts or seen.done:
+                continue
+            try:
+                host = action.on(ctx.state)
+                state = await ctx.look(host, parts=frozenset())
+                if action.node not in view.quarantined and nodes.is_unchanged(action, state):
+                    await nodes.give_back(ctx, action.node)
+            except (StepFailed, Unreachable) as error:
+                notes.append(f"Node {action.node} may still be cordoned: {error}")
+        return notes
 
     async def _machines_go_on(self, *, over: bool) -> list[str]:
         """Give back what was suspended at the provider; the run ends, whatever comes of that."""

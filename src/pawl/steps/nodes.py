@@ -114,6 +114,13 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
     return f"node {name} runs kubelet {action.target}; {pods} moved for it."
 
 
+def is_unchanged(action: SwapNode, state: ClusterState) -> bool:
+    """Return whether the node still runs its old kubelet and all of its static pods."""
+    host = action.on(state)
+    running = all(state.installed(host, name).up for name in ("kubelet", *action.restarts))
+    return running and state.installed(host, "kubelet").runs != action.target
+
+
 async def uncordon_after_failure(
     ctx: Context, host: str, action: SwapNode, error: Exception
 ) -> None:
@@ -122,12 +129,9 @@ async def uncordon_after_failure(
     The node stays cordoned if the step will be retried, or if the new kubelet has started but has
     not been verified.
     """
-    kubelet = ctx.state.installed(host, "kubelet")
-    unchanged = isinstance(error, component.Untouched | Interrupted) or (
-        kubelet.runs != action.target
-        and all(ctx.state.installed(host, c).up for c in action.restarts)
-    )
-    if kubelet.up and unchanged and not isinstance(error, Temporary):
+    before_stop = isinstance(error, component.Untouched | Interrupted)
+    failed = is_unchanged(action, ctx.state) and not isinstance(error, Temporary)
+    if failed or (before_stop and ctx.state.installed(host, "kubelet").up):
         await give_back(ctx, action.node)
 
 
