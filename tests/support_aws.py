@@ -26,6 +26,7 @@ import msgspec
 REGISTRIES = ("terraform.io", "opentofu.org")
 UNKNOWN = msgspec.msgpack.Ext(0, b"\0")
 STRINGS = ["map", "string"]
+LIST = ["list", "string"]
 PLUGGED = ["list", ["object", {"network_interface_id": "string"}]]
 INLINE = ["list", ["object", {"device_name": "string", "volume_size": "number"}]]
 
@@ -40,6 +41,7 @@ TYPES: dict[str, dict[str, str | tuple[str, Any]]] = {
         "subnet_id": "ocf",
         "private_ip": "ocf",
         "tags": ("o", STRINGS),
+        "vpc_security_group_ids": ("o", LIST),
         "primary_network_interface": ("of", PLUGGED),
         "ebs_block_device": ("of", INLINE),
     },
@@ -55,12 +57,32 @@ TYPES: dict[str, dict[str, str | tuple[str, Any]]] = {
     },
     "aws_network_interface": {
         "id": "c", "subnet_id": "rf", "private_ip": "ocf", "tags": ("o", STRINGS),
+        "security_groups": ("o", LIST),
     },
     "aws_lb_target_group": {"id": "c", "arn": "c", "name": "rf", "port": ("of", "number")},
     "aws_lb_target_group_attachment": {"id": "c", "target_group_arn": "rf", "target_id": "rf"},
-    "aws_route53_record": {"id": "c", "name": "rf", "records": ("r", ["list", "string"])},
+    "aws_route53_record": {
+        "id": "c", "name": "rf", "records": ("r", LIST), "allow_overwrite": ("o", "bool"),
+    },
     "aws_secretsmanager_secret": {"id": "c", "name": "rf"},
     "aws_subnet": {"id": "c", "cidr_block": "rf", "availability_zone": "ocf"},
+    "aws_ec2_instance_state": {"id": "c", "instance_id": "rf", "state": "r"},
+    "aws_security_group": {"id": "c", "name": "rf"},
+    "aws_vpc_security_group_ingress_rule": {
+        "id": "c", "security_group_id": "rf", "from_port": ("o", "number"), "cidr_ipv4": "o",
+    },
+    "aws_network_acl_rule": {"id": "c", "network_acl_id": "rf", "rule_action": "rf"},
+    "aws_kms_key": {"id": "c", "is_enabled": ("o", "bool"), "description": "o"},
+    "aws_eip": {"id": "c", "instance": "oc"},
+    "aws_eip_association": {"id": "c", "allocation_id": "rf", "instance_id": "rf"},
+    "aws_lb": {"id": "c", "name": "rf"},
+    "aws_ssm_association": {"id": "c", "name": "rf", "targets": ("o", LIST)},
+    "aws_autoscaling_group": {
+        "id": "c", "name": "rf", "desired_capacity": ("o", "number"), "max_size": ("r", "number"),
+        "max_instance_lifetime": ("o", "number"), "vpc_zone_identifier": ("o", LIST),
+    },
+    "aws_autoscaling_schedule": {"id": "c", "autoscaling_group_name": "rf"},
+    "aws_s3_bucket": {"id": "c", "bucket": "rf"},
 }  # fmt: skip
 
 
@@ -141,6 +163,8 @@ def get_schema(_: dict[int, Any]) -> bytes:
     return message(
         (1, schema({"region": "o"})),
         *((2, message((1, name), (2, schema(a)))) for name, a in TYPES.items()),
+        (3, message((1, "aws_lambda_invocation"), (2, schema({"input": "r"})))),
+        (3, message((1, "aws_iam_policy_document"), (2, schema({"policy_id": "r"})))),
         (
             11,
             message((1, "aws_ec2_stop_instance"), (2, message((1, schema({"instance_id": "r"}))))),
@@ -202,6 +226,10 @@ METHODS: dict[str, Callable[[dict[int, Any]], bytes]] = {
     "ReadResource": read,
     "PlanResourceChange": plan,
     "ApplyResourceChange": apply,
+    "ImportResourceState": lambda r: message(
+        (1, message((1, r[1]), (2, dump(dict.fromkeys(TYPES[r[1].decode()], r[2].decode())))))
+    ),
+    "ValidateDataSourceConfig": lambda _: b"",
     "Stop": lambda _: b"",
 }
 

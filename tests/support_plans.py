@@ -102,61 +102,61 @@ CASES = {
     ),
     "a machine for which the cloud had no room": Case(failed="aws_instance"),
     "a disk that could not be attached": Case(failed="aws_volume_attachment"),
+    "something new beside it": Case(edits=(('output "pawl"', ADDED + 'output "pawl"'),)),
     # refused
     "such an apply, and something else": Case(
-        "aws_secretsmanager_secret.more would be created too",
+        f"{MEMBER} would not be replaced",
         killed="aws_volume_attachment",
         words=(),
-        edits=(('output "pawl"', ADDED + 'output "pawl"'),),
+        edits=(('"etcd-ca"', '"etcd-ca2"'),),
     ),
     "two members": Case(
-        f"{OTHER} would be destroyed and made anew too",
+        f"{OTHER} would be replaced",
         words=(f"-replace={MEMBER}", f"-replace={OTHER}"),
     ),
-    "another member alone": Case(f"{MEMBER} would not be made anew", words=(f"-replace={OTHER}",)),
-    "nothing": Case(f"{MEMBER} would not be made anew", words=()),
+    "another member alone": Case(f"{MEMBER} would not be replaced", words=(f"-replace={OTHER}",)),
+    "nothing": Case(f"{MEMBER} would not be replaced", words=()),
     "ignore_changes taken out": Case(
-        f"{OTHER} would be changed in place too (tags): apply that by itself first",
+        f"{OTHER} would be updated in place (tags). Apply that separately",
         edits=((IGNORED, "ignore_changes = [ami, user_data]"),),
         words=(f"-replace={MEMBER}", "-var=etcd=3.5.4"),
     ),
     "user data no longer ignored": Case(
-        f"{OTHER} would be destroyed and made anew too, because an attribute has changed that "
-        "cannot be changed in place (user_data)",
+        f"{OTHER} would be replaced because an attribute cannot be updated in place (user_data)",
         edits=((IGNORED, 'ignore_changes = [ami, tags["pawl:etcd"]]'),),
         words=(f"-replace={MEMBER}", "-var=etcd=3.5.4"),
     ),
     "a variable that all members share": Case(
-        "etcd-1 would be made with etcd 3.5.0 and not 3.5.4: the variable `image` does not reach",
+        "etcd-1 would be created with etcd 3.5.0 instead of 3.5.4: read the version from",
         edits=(("try(var.image[name].etcd, var.etcd)", "var.etcd"),),
         words=(f"-replace={MEMBER}", f"-var=etcd={OLD}"),
     ),
     "disks removed from the configuration": Case(
-        "would come up without its data disk",
+        "would start without its data disk",
         edits=((ATTACHED, ""), ("disk     = aws_ebs_volume.data[name].id", 'disk = "gone"'),
                ('resource "aws_ebs_volume" "data" {\n  for_each          = var.members\n'
                 "  availability_zone = each.value.zone\n  size              = 20" + KEPT + "\n}",
                 "")),
     ),
     "disks renamed without a moved block": Case(
-        "stands no longer in the configuration. Where it was only renamed, say so in a `moved`",
+        "is no longer in the configuration. If it was renamed, add a `moved` block",
         edits=(DISKS, ('"data" {\n  for_each          =', '"disk" {\n  for_each          =')),
     ),
     "disks no longer attached": Case(
-        "the new etcd-1 would come up without its data disk", edits=((ATTACHED, ""),)
+        "the new etcd-1 would start without its data disk", edits=((ATTACHED, ""),)
     ),
     "a disk inside the machine": Case(
-        "nobody can tell whether the data of etcd-1 stays",
+        "pawl cannot verify that etcd-1 keeps its data",
         first=((ATTACHED, ""), ("    disk     = aws_ebs_volume.data[name].id\n", ""),
                ("  tags = { Name = each.key, ", '  ebs_block_device {\n    device_name = "/dev/sdf"'
                 "\n    volume_size = 20\n  }\n  tags = { Name = each.key, ")),
     ),
     "a disk from a snapshot": Case(
-        'aws_ebs_volume.data["etcd-1"] would be destroyed and made anew too',
+        'aws_ebs_volume.data["etcd-1"] would be replaced',
         edits=(("size              = 20", 'size = 20\n  snapshot_id = "snap-1"'), (KEPT, "")),
     ),
     "a disk whose zone comes from the machine": Case(
-        "is no resource here that stays as it is",
+        "is not a resource that this plan keeps",
         first=((KEPT, ""), ("availability_zone = each.value.zone", 'availability_zone = "z"')),
         edits=(('availability_zone = "z"', "availability_zone = aws_instance.member[each.key]."
                 "availability_zone"),),
@@ -165,83 +165,79 @@ CASES = {
         "(availability_zone)", edits=(('zone = "eu-central-1a"', 'zone = "x"'), (KEPT, ""))
     ),
     "an address in another subnet": Case(
-        'aws_network_interface.address["etcd-1"] would be destroyed and made anew too',
+        'aws_network_interface.address["etcd-1"] would be replaced',
         edits=(('subnet = "subnet-a"', 'subnet = "subnet-x"'), (KEPT, "")),
     ),
     "a machine in another zone than its disk": Case(
-        f"{MEMBER} would get another availability_zone, eu-central-1b and not eu-central-1a",
+        f"{MEMBER} would change its availability_zone from eu-central-1a to eu-central-1b",
         first=(('ami           = "ami-1"', 'ami = "ami-1"\n  availability_zone = "eu-central-1a"'),
                ("[ami, user_data,", "[ami, availability_zone, user_data,")),
         edits=(('availability_zone = "eu-central-1a"', 'availability_zone = "eu-central-1b"'),),
     ),
     "an address that the machine brings": Case(
-        "the address of the new etcd-1 is not known before it is made",
+        "the address of the new etcd-1 is unknown until the apply",
         first=(("aws_network_interface.address[name].private_ip", "m.private_ip"),),
     ),
     "another address": Case(
-        "would be destroyed and made anew too",
+        "would be replaced",
         edits=(('address = "10.0.1.10"', 'address = "10.0.1.11"'), (KEPT, "")),
     ),
     "another device name": Case(
-        "would get another device_name: /dev/sdg and not /dev/sdf",
+        "would be replaced with an unknown instance_id, a changed device_name",
         edits=(("/dev/sdf", "/dev/sdg"),),
     ),
     "a member dropped": Case(
-        'aws_instance.member["etcd-3"] would be destroyed too, because its key is no longer in',
+        'aws_instance.member["etcd-3"] would be destroyed because its key is no longer in',
         edits=(("etcd-3 = {", "etcd-4 = {"), (KEPT, "")),
     ),
     "another member tainted": Case(
-        f"{OTHER} would be destroyed and made anew too, because its last apply failed",
+        f"{OTHER} would be replaced because it is tainted",
         before=("taint", OTHER),
     ),
     "another member lost its attachment": Case(
-        'aws_volume_attachment.data["etcd-2"] would be created too: apply that by itself first',
+        'aws_volume_attachment.data["etcd-2"] would be created',
         before=("state", "rm", 'aws_volume_attachment.data["etcd-2"]'),
     ),
     "a size that somebody drifted": Case(
-        f"{OTHER} would be changed in place too (instance_type)",
+        f"{OTHER} would be updated in place (instance_type)",
         drift={"aws_instance": {"instance_type": "t3.small"}},
     ),
     "a size that was changed in git": Case(
-        f"{OTHER} would be changed in place too (instance_type)",
+        f"{OTHER} would be updated in place (instance_type)",
         edits=(("m6i.large", "m7i.large"),),
     ),
     "the new one made first": Case(
-        "take `create_before_destroy` out",
+        "remove `create_before_destroy`",
         edits=((IGNORED, f"{IGNORED}\n    create_before_destroy = true"),
                ("lifecycle { ignore", "lifecycle {\n    ignore"), ('"]]\n    create_before_destroy'
                 " = true }", '"]]\n    create_before_destroy = true\n  }')),
     ),
     "a balancer renamed": Case(
-        "aws_lb_target_group.etcd would be destroyed and made anew too",
+        "aws_lb_target_group.etcd would be replaced",
         edits=(('name = "etcd"\n', 'name = "etcd2"\n'),),
     ),
     "a balancer without the new one": Case(
-        'aws_lb_target_group_attachment.etcd["etcd-1"] would be destroyed too, because its key',
+        'aws_lb_target_group_attachment.etcd["etcd-1"] would be destroyed because its key',
         edits=(('"aws_lb_target_group_attachment" "etcd" {\n  for_each         = var.members',
                 '"aws_lb_target_group_attachment" "etcd" {\n  for_each = { for name, m in '
                 'var.members : name => m if name != "etcd-1" }'),),
     ),
     "a secret renamed": Case(
-        "aws_secretsmanager_secret.ca would be destroyed and made anew too",
+        "aws_secretsmanager_secret.ca would be replaced",
         edits=(('"etcd-ca"', '"etcd-ca2"'),),
     ),
     "a secret taken out": Case(
-        "aws_secretsmanager_secret.ca would be destroyed too",
+        "aws_secretsmanager_secret.ca would be destroyed",
         edits=(('resource "aws_secretsmanager_secret" "ca" {\n  name = "etcd-ca"\n}', ""),),
     ),
     "a secret given up": Case(
-        "aws_secretsmanager_secret.ca would be forgotten too",
+        "aws_secretsmanager_secret.ca would be removed from the state",
         edits=(('resource "aws_secretsmanager_secret" "ca" {\n  name = "etcd-ca"\n}',
                 "removed {\n  from = aws_secretsmanager_secret.ca\n"
                 "  lifecycle { destroy = false }\n}"),),
     ),
-    "something new beside it": Case(
-        "aws_secretsmanager_secret.more would be created too: apply that by itself first",
-        edits=(('output "pawl"', ADDED + 'output "pawl"'),),
-    ),
     "a name that follows the machine": Case(
-        'aws_route53_record.member["etcd-1"] would be changed in place too (records)',
+        'aws_route53_record.member["etcd-1"] would be updated in place (records)',
         first=(('output "pawl"', DNS + 'output "pawl"'),),
     ),
     "the machine alone, by -target": Case(
@@ -249,7 +245,7 @@ CASES = {
         words=(f"-replace={MEMBER}", f"-target={MEMBER}"),
     ),
     "another machine's id in the output": Case(
-        "`resource` and `id` must be of the same machine",
+        "`resource` and `id` must refer to the same machine",
         first=(("id       = m.id", 'id = aws_instance.member["etcd-2"].id'),),
     ),
     "no output": Case(
@@ -265,7 +261,7 @@ CASES = {
                ('tags["pawl:etcd"]] }', 'tags["pawl:etcd"]]\n  }')),
     ),
     "an action on another machine": Case(
-        f"action.aws_ec2_stop_instance.other would be invoked on {OTHER}",
+        "action.aws_ec2_stop_instance.other would be invoked",
         edits=((f"{{ {IGNORED} }}", f"{{\n    {IGNORED}{STOPS}  }}"),
                ('output "pawl"', ACTION + 'output "pawl"')),
     ),
@@ -392,7 +388,7 @@ def wrong(names: tuple[str, ...], command: tuple[str, ...] = CORE) -> dict[str, 
 
 
 READ = ("format_version", "terraform_version", "variables", "resource_changes", "output_changes",
-        "action_invocations",
+        "action_invocations", "configuration",
         "applyable", "complete", "errored")  # fmt: skip
 
 

@@ -106,7 +106,7 @@ def test_a_plan_that_does_more_is_not_applied(rig: Rig) -> None:
     async def test() -> None:
         machines = rig.machines()
         for ask in (machines.may_replace, machines.replace):
-            with pytest.raises(StepFailed, match=r"etcd-2.* would be changed in place too"):
+            with pytest.raises(StepFailed, match=r"etcd-2.* would be updated in place"):
                 await ask("etcd-1", IMAGE)
 
     anyio.run(test)

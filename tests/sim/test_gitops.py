@@ -310,8 +310,8 @@ async def test_a_merge_that_would_touch_machines_by_itself_is_refused(repo: Repo
     terraform = Declared("two members", repo.at / "dev")
     found = await propose(session, "dev", terraform)
     assert len(found.touched) >= 2
-    assert "**Do not merge.** The apply after the merge would touch machines" in text(found)
-    with pytest.raises(Refused, match="Terraform would touch machines by itself: etcd-1"):
+    assert "**Do not merge.** pawl would refuse to apply this Terraform plan" in text(found)
+    with pytest.raises(Refused, match="Terraform's plan is not allowed: etcd-1"):
         await land(session, git, repo.at / "dev", terraform)
     assert terraform.applied == 0
 

@@ -41,6 +41,7 @@ class Beside:
             plan["resource_changes"] = [
                 r for r in plan["resource_changes"] if r["change"]["actions"] == ["create"]
             ]
+            plan["output_changes"] = json.loads(beside_dev("nothing"))["output_changes"]
         self._plan = read(json.dumps(plan))
 
     def _do(self, verb: str) -> None:

@@ -96,7 +96,7 @@ def test_a_disk_that_a_tag_alone_names_is_not_attached() -> None:
     disk = plan["output_changes"]["pawl"]["before"]["etcd-1"]["disk"]
     machine["change"]["after"]["tags"]["disk"] = disk
     said = answer(CASES[name], read(json.dumps(plan)))
-    assert any(f"would come up without its data disk {disk}" in s for s in said)
+    assert any(f"would start without its data disk {disk}" in s for s in said)
 
 
 @pytest.mark.parametrize("ends", [True, False])
@@ -111,7 +111,7 @@ def test_a_disk_that_the_cloud_deletes_with_its_machine_is_lost(ends: bool) -> N
         {"volume_id": disk, "delete_on_termination": ends},
     ]
     said = answer(CASES["one member"], read(json.dumps(plan)))
-    assert [f"{disk} is deleted with etcd-1" in s for s in said] == [True] * ends
+    assert [f"{disk} together with etcd-1" in s for s in said] == [True] * ends
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ def test_a_machine_that_the_cloud_would_not_end_keeps_its_disk(
                  and r["type"] == "aws_instance"]  # fmt: skip
     machine["change"]["before"] |= set_on_it
     said = answer(CASES["one member"], read(json.dumps(plan)))
-    assert [f"cannot be ended: take {told} out" in s for s in said] == [True] * bool(told)
+    assert [f"cannot be deleted: remove {told} and" in s for s in said] == [True] * bool(told)
 
 
 GROUP = {"desired_capacity": 3, "max_size": 4, "launch_template": [{"version": "7"}]}
@@ -171,7 +171,7 @@ def test_an_empty_state_is_not_taken_for_a_new_cluster() -> None:
         resource["change"] |= {"actions": ["create"], "before": None}
     plan["output_changes"]["pawl"] |= {"actions": ["create"], "before": None}
     [said] = touched(read(json.dumps(plan)))
-    assert "would make all of them a second time" in said
+    assert "all of them would be created again" in said
 
 
 def test_every_plan_that_is_kept_belongs_to_a_case() -> None:
@@ -214,6 +214,7 @@ def test_something_new_touches_no_machine_that_has_no_disk() -> None:
     ]
     for machine in plan["output_changes"]["pawl"]["before"].values():
         del machine["disk"]
+    plan["output_changes"]["pawl"]["actions"] = ["no-op"]
     assert read(json.dumps(plan)).changes
     assert touched(read(json.dumps(plan))) == ()
 
@@ -235,15 +236,16 @@ def test_a_plain_apply_touches_no_machine_that_the_output_does_not_name(
     left = {} if named == "no machine" else {"etcd-1": machines["etcd-1"]}
     plan["output_changes"]["pawl"]["before"] = left
     said = touched(read(json.dumps(plan)))
-    assert any(s.startswith(f'{kind}.member["etcd-2"] would be destroyed') for s in said)
+    assert any(s.startswith(f'{kind}.member["etcd-2"] would be replaced') for s in said)
 
 
 def test_a_plain_apply_does_nothing_to_a_machine_by_an_action() -> None:
     """An action that stops a machine stands in no change of a resource."""
     plan = json.loads(file_of("an action on another machine").read_text())
     plan["resource_changes"] = []
+    plan["output_changes"]["pawl"]["actions"] = ["no-op"]
     [said] = touched(read(json.dumps(plan)))
-    assert said.endswith('would be invoked on aws_instance.member["etcd-2"]')
+    assert said.startswith("action.aws_ec2_stop_instance.other would be invoked")
 
 
 def test_what_ties_a_disk_to_a_machine_may_name_it_otherwise_than_by_its_id() -> None:

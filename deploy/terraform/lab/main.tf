@@ -66,3 +66,8 @@ output "pawl" { # what each machine runs, from the state: behind while it is not
     disk     = terraform_data.disk[name].id
   } }
 }
+
+# pawl does not run provisioners unless they are acknowledged. The digest changes when they do.
+output "pawl_acknowledged" {
+  value = ["terraform_data.member provisioners a6278223e28a"]
+}

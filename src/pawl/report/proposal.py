@@ -24,8 +24,8 @@ MOST = 300
 class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """`commit`: whose files were read, "" where they lie in none. `wanted`: versions by product.
     `plan` is None where pawl refuses, with every reason in `refused`. `applied`: what Terraform
-    changes beside the machines, before pawl begins; `touched`: what it would do to machines, which
-    forbids the merge."""
+    changes beside the machines, before pawl begins; `touched`: violations of the Terraform policy,
+    which forbid the merge."""
 
     environment: str
     commit: str = ""
@@ -51,11 +51,11 @@ def _lines(p: Proposal) -> Iterator[str]:
     yield f"### {markdown(p.environment)}: {markdown(versions)}"
     yield ""
     if p.touched:
-        yield "**Do not merge.** The apply after the merge would touch machines by itself:"
+        yield "**Do not merge.** pawl would refuse to apply this Terraform plan:"
         yield ""
         yield from (f"- {markdown(t)}" for t in p.touched)
         yield ""
-        yield "What fixes the module stands in docs/terraform.md of pawl."
+        yield "pawl's docs/terraform.md describes the policy and how to acknowledge a change."
         yield ""
     if p.refused:
         yield "**Do not merge.** pawl refuses to run this:"
@@ -68,7 +68,7 @@ def _lines(p: Proposal) -> Iterator[str]:
     elif p.plan is not None:
         yield from _planned(p.plan)
     if p.applied:
-        yield "Terraform changes this beside the machines, before they roll:"
+        yield "Terraform applies these changes before the upgrade starts:"
         yield ""
         yield from (f"- {markdown(a)}" for a in p.applied)
         yield ""

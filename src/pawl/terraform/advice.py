@@ -8,7 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from pawl.terraform.plan import IMAGE, OUTPUT, Change, Declared, Resource, TerraformPlan
-from pawl.terraform.policy import MACHINES, problems
+from pawl.terraform.policy import problems
+from pawl.terraform.resource_types import MACHINES
 
 MAPS = ("labels", "metadata", "tags")
 """Attributes of which single keys can be ignored."""
@@ -75,7 +76,7 @@ def not_ignored(plan: TerraformPlan, machines: Mapping[str, Declared]) -> Iterat
 def refused(plan: TerraformPlan, name: str, versions: Mapping[str, str]) -> Iterator[Advice]:
     """Yield why pawl would not make this machine anew."""
     for said in problems(plan, name, versions):
-        yield Advice(what=f"to make {name} anew is refused: {said}")
+        yield Advice(what=f"cannot replace {name}: {said}")
 
 
 def epoch_lost(one: TerraformPlan, other: TerraformPlan, machine: Declared) -> Iterator[Advice]:

@@ -11,10 +11,16 @@ from typing import Any
 
 import msgspec
 
+from pawl.terraform.configuration import Configuration
+
 OUTPUT = "pawl"
 """The output in which a module says which machines it makes."""
 IMAGE = "image"
 """The variable that tells the module what the machine is made from which is made now."""
+ACKNOWLEDGED = "pawl_acknowledged"
+"""The output that lists the reviewed changes that are not on the allow-list."""
+
+AttributePath = tuple[str | int, ...]
 
 
 class Declared(msgspec.Struct, frozen=True, kw_only=True):
@@ -33,6 +39,14 @@ class Declared(msgspec.Struct, frozen=True, kw_only=True):
     disk: str = ""
 
 
+class Difference(msgspec.Struct, frozen=True):
+    """One changed value. `after` is None if the value is removed or unknown until the apply."""
+
+    path: AttributePath
+    before: Any
+    after: Any
+
+
 class Change(msgspec.Struct, frozen=True, kw_only=True):
     """What happens to one thing. Values that are known only afterwards are missing in `after`.
 
@@ -42,6 +56,8 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     actions: tuple[str, ...]
     before: Any = None
     after: Any = None
+    after_unknown: Any = None
+    after_sensitive: Any = None
     replace_paths: tuple[tuple[Any, ...], ...] = ()
 
     @property
@@ -57,6 +73,14 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
         """Return an attribute's value afterwards; None where it is not known yet."""
         return _value(self.after, name)
 
+    def is_unknown(self, name: str) -> bool:
+        """Return whether any part of an attribute is unknown until the apply."""
+        return bool(marked(_value(self.after_unknown, name)))
+
+    def differences(self) -> list[Difference]:
+        """Return every changed value. An unknown value counts as changed."""
+        return list(_differences((), self.before, self.after, self.after_unknown))
+
 
 class Resource(msgspec.Struct, frozen=True, kw_only=True):
     """One resource, and what the plan does to it."""
@@ -66,6 +90,7 @@ class Resource(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     change: Change
     mode: str = "managed"
+    index: str | int | None = None
     deposed: str = ""
     action_reason: str = ""
 
@@ -76,6 +101,8 @@ class Action(msgspec.Struct, frozen=True, kw_only=True):
 
     address: str
     config_values: Any = None
+    config_sensitive: Any = None
+    lifecycle_action_trigger: dict[str, Any] = {}
 
 
 class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,6 +112,7 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
     resource_changes: tuple[Resource, ...] = ()
     action_invocations: tuple[Action, ...] = ()
     output_changes: dict[str, Change] = {}
+    configuration: Configuration = Configuration()
     errored: bool = False
     complete: bool = True
 
@@ -97,6 +125,17 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
         """Return the output `pawl` as it stood before; raises ValueError when it cannot be read."""
         output = self.output_changes.get(OUTPUT)
         return declared(output.before if output else None)
+
+    def planned_output(self, name: str) -> Mapping[str, Any]:
+        """Return the known fields of a machine's entry in the output `pawl` after the apply."""
+        output = self.output_changes.get(OUTPUT)
+        entry = output.becomes(name) if output else None
+        return entry if isinstance(entry, Mapping) else {}
+
+    def acknowledged(self) -> set[str]:
+        """Return the entries of the output `pawl_acknowledged` in the planned configuration."""
+        output = self.output_changes.get(ACKNOWLEDGED)
+        return set(texts(output.after)) if output else set()
 
 
 def read(text: str | bytes) -> TerraformPlan:
@@ -126,13 +165,40 @@ def _value(side: object, name: str) -> Any:
     return str(value) if type(value) is int else value
 
 
-def texts(value: object) -> Iterator[str]:
-    """Yield every text and number within a value of a resource, however deep it stands."""
-    if isinstance(value, str) or type(value) is int:
-        yield str(value)
-    elif isinstance(value, Mapping):
-        for below in value.values():
-            yield from texts(below)
+def _differences(
+    path: AttributePath, before: Any, after: Any, unknown: Any
+) -> Iterator[Difference]:
+    if unknown is True:
+        yield Difference(path, before, None)
+    elif all(side is None or isinstance(side, Mapping) for side in (before, after)):
+        sides = [side if isinstance(side, Mapping) else {} for side in (before, after, unknown)]
+        for key in sorted({key for side in sides for key in side}):
+            yield from _differences((*path, key), *(side.get(key) for side in sides))
+    elif isinstance(before, list) and isinstance(after, list) and len(before) == len(after):
+        marks = dict(enumerate(unknown)) if isinstance(unknown, list) else {}
+        for index, (old, new) in enumerate(zip(before, after, strict=True)):
+            yield from _differences((*path, index), old, new, marks.get(index))
+    elif before != after and not all(side in (None, "", []) for side in (before, after)):
+        yield Difference(path, before, after)
+
+
+def leaves(value: object, path: AttributePath = ()) -> Iterator[tuple[AttributePath, Any]]:
+    """Yield the path and value of every scalar in a nested value."""
+    if isinstance(value, Mapping):
+        for key, below in value.items():
+            yield from leaves(below, (*path, key))
     elif isinstance(value, list | tuple):
-        for below in value:
-            yield from texts(below)
+        for index, below in enumerate(value):
+            yield from leaves(below, (*path, index))
+    else:
+        yield path, value
+
+
+def marked(mask: object) -> list[AttributePath]:
+    """Return the paths that are true in a mask such as `after_unknown` or `after_sensitive`."""
+    return [path for path, value in leaves(mask) if value is True]
+
+
+def texts(value: object) -> Iterator[str]:
+    """Yield every string and integer in a nested value, as a string."""
+    return (str(v) for _, v in leaves(value) if isinstance(v, str) or type(v) is int)

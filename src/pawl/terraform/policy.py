@@ -1,208 +1,117 @@
-"""Whether a Terraform plan makes exactly one machine anew, and loses nothing.
+"""Decide whether a Terraform plan may be applied (docs/terraform.md, "The policy").
 
-What must hold before pawl applies a plan that replaces machine M:
-
-1. M is destroyed and then created, or only created where it is gone already.
-2. What hangs on M (`LINKS`: attachments of disks, addresses, targets) is made anew with it, and
-   says of everything else what it said before.
-3. Nothing else is touched: no other machine, disk, address, balancer, secret or network. No action
-   names a machine that is there.
-4. M's data disk stays, is known by now, and is attached to the new machine.
-5. M's address is known by now, and stays.
-
-Everything that is not allowed here is refused, so a type of resource that pawl has never heard of
-is safe. Terraform's own `prevent_destroy` is not enough: it goes away with the block that holds it.
+One allow-list covers the apply after a merge (`touched`) and the replacement of a machine
+(`problems`), which additionally allows that machine and its attachments. Every other change needs
+an entry in the module's output `pawl_acknowledged`. An entry contains the address and a digest of
+the change, so a forgotten entry does not approve a different change later.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+import hashlib
+import json
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
+from typing import Any
 
 from pawl.model.endpoints import is_ip
 from pawl.model.settings.machines import HostConfig
-from pawl.terraform.plan import IMAGE, OUTPUT, Change, Declared, Resource, TerraformPlan, texts
+from pawl.terraform import allowlist, replacement
+from pawl.terraform.configuration import block_address
+from pawl.terraform.plan import ACKNOWLEDGED, OUTPUT, Change, Resource, TerraformPlan, marked, texts
+from pawl.terraform.resource_types import LINKS, MACHINES
 
-LINKS = {
-    "aws_volume_attachment": "instance_id",
-    "aws_network_interface_attachment": "instance_id",
-    "aws_eip_association": "instance_id",
-    "aws_lb_target_group_attachment": "target_id",
-    "aws_alb_target_group_attachment": "target_id",
-    "aws_elb_attachment": "instance",
-    "azurerm_virtual_machine_data_disk_attachment": "virtual_machine_id",
-    "digitalocean_reserved_ip_assignment": "droplet_id",
-    "digitalocean_volume_attachment": "droplet_id",
-    "google_compute_attached_disk": "instance",
-    "hcloud_floating_ip_assignment": "server_id",
-    "hcloud_load_balancer_target": "server_id",
-    "hcloud_server_network": "server_id",
-    "hcloud_volume_attachment": "server_id",
-    "openstack_compute_interface_attach_v2": "instance_id",
-    "openstack_compute_volume_attach_v2": "instance_id",
+WHICH = "Check the workspace (TF_WORKSPACE) and the backend."
+"""The remedy for a state that belongs to another cluster."""
+
+_VERBS = {
+    ("update",): "updated in place",
+    ("create",): "created",
+    ("delete",): "destroyed",
+    ("forget",): "removed from the state",
+    ("delete", "create"): "replaced",
+    ("create", "delete"): "replaced",
 }
-"""Types that hold nothing themselves and only tie something to a machine, and the attribute that
-names the machine (from the providers' documentation)."""
-
-MACHINES = (
-    "aws_instance",
-    "azurerm_linux_virtual_machine",
-    "azurerm_virtual_machine",
-    "cloudstack_instance",
-    "digitalocean_droplet",
-    "equinix_metal_device",
-    "exoscale_compute_instance",
-    "google_compute_instance",
-    "hcloud_server",
-    "libvirt_domain",
-    "linode_instance",
-    "maas_instance",
-    "nutanix_virtual_machine",
-    "nutanix_virtual_machine_v2",
-    "oci_core_instance",
-    "opennebula_virtual_machine",
-    "openstack_compute_instance_v2",
-    "proxmox_virtual_environment_vm",
-    "proxmox_vm_qemu",
-    "scaleway_instance_server",
-    "upcloud_server",
-    "vcd_vapp_vm",
-    "vcd_vm",
-    "vsphere_virtual_machine",
-    "vultr_instance",
-    "xenorchestra_vm",
-)
-"""Types of machines, also of those that the output `pawl` does not name."""
-
-GROUPS = (
-    "aws_autoscaling_group",
-    "azurerm_linux_virtual_machine_scale_set",
-    "google_compute_instance_group_manager",
-    "google_compute_region_instance_group_manager",
-)
-"""Types whose machines the cloud makes and ends by itself."""
-SIZES = ("desired_capacity", "instances", "target_size")
-"""How many machines a group is to have."""
-
-PLACES = (
-    "availability_zone",
-    "zone",
-    "region",
-    "location",
-    "datacenter",
-    "subnet_id",
-    "private_ip",
-)
-"""Attributes of a machine that its disk or its address depends on."""
-
-LABELS = ("labels", "metadata", "tags", "tags_all")
-"""Attributes that only tell: a disk that is named there alone is not attached."""
-ENDS_TOO = ("auto_delete", "delete_on_termination")
-"""Set where a machine names a disk, they have the cloud delete that with the machine."""
-
-PROTECTED = (
-    "delete_protection",
-    "deletion_protection",
-    "disable_api_stop",
-    "disable_api_termination",
-)
-"""Set on a machine, they have the cloud refuse to end it: by then its disk is detached."""
-
-WHICH = "Is it the right workspace (TF_WORKSPACE), and the right backend?"
-"""What to look at where a state is not this cluster's."""
-
-REPLACED = (("delete", "create"), ("create",))
-REASONS = {
-    "replace_because_tainted": "its last apply failed, so any plan makes it anew. Look at it, then "
-    "`terraform untaint` it, or `terraform apply -replace` it alone",
-    "replace_because_cannot_update": "an attribute has changed that cannot be changed in place",
+_REASONS = {
+    "replace_because_tainted": "it is tainted. If it is healthy, run `terraform untaint`",
+    "replace_because_cannot_update": "an attribute cannot be updated in place",
     "replace_by_triggers": "of `replace_triggered_by`",
-    "delete_because_no_resource_config": "it stands no longer in the configuration. Where it was "
-    "only renamed, say so in a `moved` block",
-    "delete_because_no_module": "its module stands no longer in the configuration",
+    "delete_because_no_resource_config": "it is no longer in the configuration. If it was renamed, "
+    "add a `moved` block",
+    "delete_because_no_module": "its module is no longer in the configuration",
     "delete_because_each_key": "its key is no longer in `for_each`",
-    "delete_because_count_index": "`count` is smaller now",
-    "delete_because_wrong_repetition": "`count` or `for_each` was added or taken out. Say in a "
-    "`moved` block what it is called now",
-    "delete_because_no_move_target": "a `moved` block leads nowhere",
+    "delete_because_count_index": "`count` was reduced",
+    "delete_because_wrong_repetition": "`count` or `for_each` was added or removed. Add a `moved` "
+    "block",
+    "delete_because_no_move_target": "the target of a `moved` block does not exist",
 }
-"""Terraform's reasons (`action_reason`) in words that follow "because"."""
+"""Explanations of Terraform's `action_reason`."""
+
+
+def touched(plan: TerraformPlan) -> tuple[str, ...]:
+    """Return the reasons not to apply a plan after a merge, or nothing if it is allowed.
+
+    Raises:
+        ValueError: The output `pawl` is malformed.
+    """
+    machines = [r for r in plan.resource_changes if r.type in MACHINES]
+    if not plan.machines() and machines and all(r.change.before is None for r in machines):
+        return (f"the state has no machines, so all of them would be created again. {WHICH}",)
+    return tuple(dict.fromkeys([*_incomplete(plan), *_violations(plan)]))
 
 
 def problems(plan: TerraformPlan, name: str, versions: Mapping[str, str]) -> tuple[str, ...]:
-    """Return why this plan must not be applied to make the machine `name` anew with `versions`, a
-    sentence each; nothing where it may be."""
+    """Return the reasons not to apply a plan that replaces a machine, or nothing if it is allowed.
+
+    Args:
+        plan: The result of `terraform plan -replace=...`.
+        name: The machine's key in the output `pawl`.
+        versions: The versions that the new machine must have, by product.
+    """
+    found = list(_incomplete(plan))
     if plan.errored:
-        return ("Terraform could not finish the plan",)
-    found = (
-        [] if plan.complete else ["Terraform left out a part of the plan (-target, or deferred)"]
-    )
+        return tuple(found)
     try:
-        known = plan.machines()
+        machine = plan.machines().get(name)
     except ValueError as error:
         return (*found, str(error))
-    if name not in known:
+    if machine is None:
         return (*found, f"the output `{OUTPUT}` has no machine {name}")
-    machine = known[name]
-    made = [r for r in plan.changes if r.address == machine.resource and not r.deposed]
-    links = [r for r in plan.changes if _hangs_on(r, machine, made)]
-    found += [_refusal(r) for r in plan.changes if r not in made and r not in links]
-    if not made:
-        found.append(f"{machine.resource} would not be made anew")
-    for resource in made:
-        found += _replaced(resource, machine)
-    for link in links:
-        found += _tied_as_before(link)
-    found += _invoked(plan, known)
-    if made and made[0].change.actions in REPLACED:
-        found += _keeps_its_disk(plan, name, machine, [*made, *links])
-        found += _as_declared(plan, name, machine, versions)
+    new = next((r for r in plan.changes if r.address == machine.resource and not r.deposed), None)
+    if new is None or "create" not in new.change.actions:
+        return (*found, f"{machine.resource} would not be replaced")
+    links = [r for r in plan.changes if replacement.attaches_to(r, new)]
+    expected = [new, *(r for r in links if replacement.is_safe_link(plan, r, new, machine))]
+    found += _violations(plan, name, expected)
+    if unverified := replacement.unverified_arguments(plan, new):
+        found += _unless_acknowledged(
+            plan,
+            f"{new.address} would get an unknown or different {', '.join(unverified)}",
+            f"{new.address} arguments",
+            _planned_values(plan, new, unverified),
+        )
+    found += replacement.blockers(plan, name, new, links, versions)
     return tuple(dict.fromkeys(found))
 
 
 def finishes(plan: TerraformPlan, name: str) -> bool:
-    """Return whether this plan only ties to the machine, which is there, what an apply that was cut
-    off had not tied to it yet."""
+    """Return whether a plan only adds the attachments that an interrupted replacement missed."""
     machine = plan.machines().get(name)
-    there = [r for r in plan.resource_changes if machine and r.address == machine.resource]
-    return bool(there) and all(
-        r.change.actions == ("create",)
-        and r.type in LINKS
-        and r.change.becomes(LINKS[r.type]) in _names(there)
-        for r in plan.changes
+    new = next(
+        (r for r in plan.resource_changes if machine and r.address == machine.resource), None
     )
-
-
-def touched(plan: TerraformPlan) -> tuple[str, ...]:
-    """Return what a plain apply of this plan would do to machines that are there, a sentence each:
-    it must do nothing to them, for it makes all of them anew at once. Where the output `pawl` names
-    none, whatever is there may be one."""
-    machines = plan.machines()
-    made = [r for r in plan.resource_changes if r.type in MACHINES]
-    if not machines and made and all(r.change.actions == ("create",) for r in made):
-        return (f"its state knows no machine, so it would make all of them a second time. {WHICH}",)
-    names = {
-        name: {m.id, *_names(r for r in plan.resource_changes if r.address == m.resource)}
-        for name, m in machines.items()
-    }
-    found: dict[str, None] = {}
-    for r in plan.changes:
-        whose = [
-            name
-            for name, m in machines.items()
-            if r.address == m.resource
-            or r.change.was("id") in (m.id, m.disk or m.id)
-            or (r.type in LINKS and r.change.was(LINKS[r.type]) in names[name])
-            or _lets_go(r.change, m.id)
-        ]
-        found |= dict.fromkeys(f"{name}: {_refusal(r)}" for name in whose)
-        if whose or r.change.before is None:
-            continue
-        if r.type in MACHINES or not machines:
-            found[f"{_refusal(r)}. The output `{OUTPUT}` names no such machine"] = None
-        elif r.type in GROUPS and _ends_some(r.change):
-            found[f"{_refusal(r)}. The cloud would end machines of it, which nobody drains"] = None
-    return (*found, *_invoked(plan, machines))
+    if machine is None or new is None or "create" in new.change.actions:
+        return False
+    names = set(texts(new.change.before))
+    missing = [
+        r
+        for r in plan.changes
+        if r.type in LINKS
+        and r.change.actions == ("create",)
+        and r.change.becomes(LINKS[r.type][0]) in names
+        and replacement.is_available(plan, r, new, machine)
+    ]
+    return not any(_violations(plan, name, missing))
 
 
 def elsewhere(plan: TerraformPlan, hosts: Iterable[HostConfig]) -> tuple[str, ...]:
@@ -221,201 +130,131 @@ def elsewhere(plan: TerraformPlan, hosts: Iterable[HostConfig]) -> tuple[str, ..
 
 
 def beside(plan: TerraformPlan) -> tuple[str, ...]:
-    """Return what a plain apply changes, one line each: "aws_lb.api: changed in place"."""
-    return tuple(f"{r.address}: {_done(r.change)}" for r in plan.changes)
+    """Return one line for each resource that a plan changes, such as "aws_lb.api: created"."""
+    return tuple(f"{r.address}: {_verb(r.change)}" for r in plan.changes)
 
 
-def _ends_some(change: Change) -> bool:
-    """Whether a group would lose machines, or AWS make them anew, by what is done to it."""
-    if "delete" in change.actions or change.becomes("instance_refresh"):
-        return True
-    had = next((int(change.was(n)) for n in SIZES if change.was(n) is not None), 0)
-    gets = (change.becomes(n) for n in (*SIZES, "max_size"))
-    return any(int(size) < had for size in gets if size is not None)
+def _incomplete(plan: TerraformPlan) -> Iterator[str]:
+    if plan.errored:
+        yield "Terraform could not finish the plan"
+    elif not plan.complete:
+        yield "Terraform left out a part of the plan (-target, or deferred)"
 
 
-def _invoked(plan: TerraformPlan, machines: Mapping[str, Declared]) -> Iterator[str]:
-    """Yield the actions that name a machine by its id. What is made now has none yet, so an action
-    may follow it."""
-    there = {r.change.was("id"): r.address for r in plan.resource_changes if r.type in MACHINES}
-    there |= {m.id: m.resource for m in machines.values()}
+def _violations(
+    plan: TerraformPlan, replaced: str | None = None, expected: Sequence[Resource] = ()
+) -> Iterator[str]:
+    """Yield every change that is not expected, on the allow-list or acknowledged.
+
+    `replaced` is the machine that is down during the apply, and `expected` are its own changes.
+    """
+    reported = {replaced}
+    for resource in plan.resource_changes:
+        if resource in expected or allowlist.allows(plan, resource):
+            yield from _provisioners(plan, resource)
+            continue
+        owner = allowlist.owner(plan, resource)
+        reported.add(owner)
+        what = f"{owner}: {_describe(resource)}" if owner else _describe(resource)
+        if owner and replaced not in (None, owner):
+            yield f"{what}. Apply that separately: no other machine may change during a replacement"
+        elif owner and _destroys_member(plan, resource, owner):
+            yield f"{what}. An acknowledgment cannot allow that for an etcd member or its disk"
+        else:
+            changed = _changed_attributes(resource.change)
+            yield from _unless_acknowledged(
+                plan,
+                what,
+                f"{resource.address} {'-'.join(resource.change.actions)}",
+                _planned_values(plan, resource, changed),
+            )
     for action in plan.action_invocations:
-        said = "\n".join(texts(action.config_values))
-        for machine, address in there.items():
-            if machine and machine in said:
-                yield f"{action.address} would be invoked on {address}"
+        arguments = None if marked(action.config_sensitive) else action.config_values
+        trigger = action.lifecycle_action_trigger.get("triggering_resource_address", "")
+        detail = [arguments, block_address(trigger)]
+        yield from _unless_acknowledged(
+            plan, f"{action.address} would be invoked", f"{action.address} invoke", detail
+        )
+    yield from _output_violations(plan, reported)
 
 
-def _hangs_on(resource: Resource, machine: Declared, made: list[Resource]) -> bool:
-    """Whether it only ties something to this machine: it named the machine, if it was there, and
-    cannot name it yet."""
-    end = LINKS.get(resource.type)
-    if end is None or resource.deposed or not made or resource.change.becomes(end) is not None:
-        return False
-    was = resource.change.was(end)
-    return (was is None and "create" in resource.change.actions) or was in {
-        machine.id,
-        *_names(made),
-    }
+def _output_violations(plan: TerraformPlan, ignored: set[str | None]) -> Iterator[str]:
+    """Yield changes of the output `pawl`, which pawl would mistake for changes of machines."""
+    for name, machine in plan.machines().items():
+        if name in ignored or plan.output_changes[OUTPUT].nothing:
+            continue
+        planned = plan.planned_output(name)
+        fields = {"address": machine.address, "disk": machine.disk, "versions": machine.versions}
+        if changed := [field for field, old in fields.items() if old and planned.get(field) != old]:
+            yield from _unless_acknowledged(
+                plan,
+                f"{name}: the output `{OUTPUT}` would change its {', '.join(changed)} although "
+                "the machine is not replaced",
+                f"output.{OUTPUT}.{name} update",
+                [planned.get(field) for field in changed],
+            )
 
 
-def _names(machine: Iterable[Resource]) -> set[str]:
-    """Return by what a link may name a machine: the attributes that it has now."""
-    return {text for r in machine for text in texts(r.change.before)} - {""}
+def _provisioners(plan: TerraformPlan, resource: Resource) -> Iterator[str]:
+    """Yield a violation if an otherwise allowed change runs unacknowledged provisioners."""
+    provisioners = plan.configuration.block(resource.address).provisioners
+    if provisioners and "create" in resource.change.actions:
+        block = block_address(resource.address)
+        yield from _unless_acknowledged(
+            plan, f"{block} would run provisioners", f"{block} provisioners", provisioners
+        )
 
 
-def _lets_go(change: Change, machine: str) -> bool:
-    """Whether something of any type names the machine by its id, and will not go on doing so all
-    the time: a disk may do so itself, and a cloud have links of which `LINKS` does not know."""
-    return any(
-        change.was(name) == machine
-        and ("delete" in change.actions or change.becomes(name) != machine)
-        for name in _attributes(change)
-    )
+def _destroys_member(plan: TerraformPlan, resource: Resource, owner: str) -> bool:
+    machine = plan.machines()[owner]
+    own = resource.change.was("id") in (machine.id, machine.disk or machine.id)
+    return own and "etcd" in machine.roles and "delete" in resource.change.actions
 
 
-def _replaced(resource: Resource, machine: Declared) -> Iterator[str]:
+def _unless_acknowledged(
+    plan: TerraformPlan, what: str, subject: str, detail: Any
+) -> Iterator[str]:
+    """Yield a refusal with the entry that would allow it. The digest covers `detail`."""
+    digest = hashlib.sha256(json.dumps([subject, detail], sort_keys=True).encode()).hexdigest()
+    entry = f"{subject} {digest[:12]}"
+    if entry not in plan.acknowledged():
+        quoted = json.dumps(entry, ensure_ascii=False)
+        yield f"{what}. To allow it, add {quoted} to the output `{ACKNOWLEDGED}`"
+
+
+def _planned_values(plan: TerraformPlan, resource: Resource, attributes: Sequence[str]) -> Any:
+    """Return the data that identifies a change. Secrets are omitted, because digests are public."""
+    change, block = resource.change, plan.configuration.block(resource.address)
+    if change.after is None:
+        return change.was("id")
+    secret = {path[0] for path in marked(change.after_sensitive) if path}
+    values = {name: None if name in secret else change.becomes(name) for name in attributes}
+    sources = {name: block.expressions.get(name) for name in attributes if change.is_unknown(name)}
+    return [values, sources, block.provisioners]
+
+
+def _changed_attributes(change: Change) -> list[str]:
+    return list(dict.fromkeys(str(d.path[0]) for d in change.differences() if d.path))
+
+
+def _verb(change: Change) -> str:
+    return _VERBS.get(change.actions, " and ".join(change.actions))
+
+
+def _describe(resource: Resource) -> str:
     change = resource.change
-    if change.before is not None and change.was("id") != machine.id:
-        yield (
-            f"{resource.address} is {change.was('id')}, and the output `{OUTPUT}` says "
-            f"{machine.id}: `resource` and `id` must be of the same machine"
-        )
-    if change.actions == ("create", "delete"):
-        yield (
-            f"{resource.address} would be made before the old one is gone, and both want the same "
-            "disk: take `create_before_destroy` out"
-        )
-    elif change.actions not in REPLACED:
-        yield f"{resource.address} would not be made anew, but {_done(change)}"
-    if guards := _guards(change.before):
-        yield (
-            f"{resource.address} cannot be ended: take {' and '.join(guards)} out, and apply that "
-            "by itself first"
-        )
-    for place in PLACES:
-        was, becomes = change.was(place), change.becomes(place)
-        if was is not None and becomes is not None and was != becomes:
-            yield (
-                f"{resource.address} would get another {place}, {becomes} and not {was}: its disk "
-                "and its address cannot follow it there"
-            )
-
-
-def _guards(machine: object) -> list[str]:
-    """Return what has the cloud refuse to end a machine. The provider of AWS takes its own two back
-    with `force_destroy`, and always did before it knew that (terraform-provider-aws#43722)."""
-    if not isinstance(machine, Mapping):
-        return []
-    taken_back = machine.get("force_destroy", True)
-    return [
-        n for n in PROTECTED
-        if machine.get(n) is True and not (taken_back and n.startswith("disable_api"))
-    ]  # fmt: skip
-
-
-def _tied_as_before(link: Resource) -> Iterator[str]:
-    change = link.change
-    if change.actions not in REPLACED:
-        yield _refusal(link)
-    for attribute in _attributes(change):
-        was, becomes = change.was(attribute), change.becomes(attribute)
-        if was is not None and becomes is not None and was != becomes:
-            yield f"{link.address} would get another {attribute}: {becomes} and not {was}"
-
-
-def _keeps_its_disk(
-    plan: TerraformPlan, name: str, machine: Declared, again: list[Resource]
-) -> Iterator[str]:
-    if not machine.disk:
-        if "etcd" in machine.roles:
-            yield (
-                f"nobody can tell whether the data of {name} stays: name the id of its disk as "
-                f"`disk` in the output `{OUTPUT}`"
-            )
-        return
-    stays = any(
-        r.change.nothing and not r.deposed and r.mode == "managed"
-        and r.type not in LINKS and r.change.was("id") == machine.disk
-        for r in plan.resource_changes
-    )  # fmt: skip
-    if not stays:
-        yield f"the data disk {machine.disk} of {name} is no resource here that stays as it is"
-    tied = (r.change.becomes(n) for r in again for n in _attributes(r.change) if n not in LABELS)
-    if not any(machine.disk in texts(value) for value in tied):
-        yield f"the new {name} would come up without its data disk {machine.disk}"
-    if any(_deletes(r.change.before, machine.disk) for r in again):
-        yield (
-            f"the data disk {machine.disk} is deleted with {name}, whatever Terraform plans: take "
-            f"that order back first ({' or '.join(ENDS_TOO)})"
-        )
-
-
-def _deletes(value: object, disk: str) -> bool:
-    """Return whether some block within a value names the disk and orders its end."""
-    if isinstance(value, Mapping):
-        if any(value.get(order) is True for order in ENDS_TOO) and disk in texts(value):
-            return True
-        value = tuple(value.values())
-    return isinstance(value, list | tuple) and any(_deletes(below, disk) for below in value)
-
-
-def _as_declared(
-    plan: TerraformPlan, name: str, machine: Declared, versions: Mapping[str, str]
-) -> Iterator[str]:
-    """Yield what is wrong with the planned output `pawl`, as far as it is known beforehand."""
-    outputs = plan.output_changes[OUTPUT].after
-    after = outputs.get(name) if isinstance(outputs, Mapping) else None
-    after = after if isinstance(after, Mapping) else {}
-    if after.get("address") is None:
-        yield (
-            f"the address of the new {name} is not known before it is made: take it from what "
-            "stays, such as its network interface, and not from the machine"
-        )
-    elif after["address"] != machine.address:
-        yield f"{name} would get another address: {after['address']} and not {machine.address}"
-    made_from = after.get("versions")
-    for product, wanted in versions.items():
-        gets = made_from.get(product) if isinstance(made_from, Mapping) else None
-        if gets is not None and gets != wanted:
-            yield (
-                f"{name} would be made with {product} {gets} and not {wanted}: the variable "
-                f"`{IMAGE}` does not reach it"
-            )
-
-
-def _done(change: Change) -> str:
-    words = {
-        ("update",): "changed in place",
-        ("create",): "created",
-        ("delete",): "destroyed",
-        ("forget",): "forgotten",
-        ("delete", "create"): "destroyed and made anew",
-        ("create", "delete"): "made anew and destroyed",
-    }
-    return words.get(change.actions, " and ".join(change.actions))
-
-
-def _refusal(resource: Resource) -> str:
     if resource.deposed:
-        return (
-            f"{resource.address} has a leftover of an apply that was cut off, which would be "
-            "destroyed now: look at it, and apply once without pawl"
-        )
-    what = f"{resource.address} would be {_done(resource.change)} too"
-    if reason := REASONS.get(resource.action_reason):
-        named = ", ".join(".".join(map(str, p)) for p in resource.change.replace_paths)
-        return f"{what}, because {reason}{f' ({named})' if named else ''}"
-    if resource.change.actions == ("update",):
-        names = [
-            n
-            for n in _attributes(resource.change)
-            if resource.change.was(n) != resource.change.becomes(n)
-        ]
-        return f"{what} ({', '.join(names)}): apply that by itself first, or let it be ignored"
-    return f"{what}: apply that by itself first"
-
-
-def _attributes(change: Change) -> list[str]:
-    sides = (change.before, change.after)
-    return sorted({n for side in sides if isinstance(side, Mapping) for n in side})
+        return f"{resource.address} has a deposed object, which would be destroyed"
+    if change.actions == ("read",):
+        return f"{resource.address} would be read during the apply and may have side effects"
+    what = f"{resource.address} would be {_verb(change)}"
+    if change.actions == ("update",):
+        return f"{what} ({', '.join(_changed_attributes(change))})"
+    if resource.type in LINKS and change.before and change.is_unknown(LINKS[resource.type][0]):
+        end = LINKS[resource.type][0]
+        others = [name for name in _changed_attributes(change) if name not in ("id", end)]
+        return f"{what} with an unknown {end}" + "".join(f", a changed {name}" for name in others)
+    if reason := _REASONS.get(resource.action_reason):
+        paths = ", ".join(".".join(map(str, path)) for path in change.replace_paths)
+        return f"{what} because {reason}{f' ({paths})' if paths else ''}"
+    return what

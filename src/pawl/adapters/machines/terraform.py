@@ -141,11 +141,11 @@ class TerraformMachines:
 
 
 def _allow(plan: TerraformPlan, name: str, image: Image) -> None:
-    """Raise `StepFailed` unless the plan makes this machine anew, and touches nothing else."""
+    """Raise `StepFailed` unless the policy allows the plan that replaces this machine."""
     if refused := problems(plan, name, image.versions):
         raise StepFailed(
-            f"Terraform would do something else than make {name} anew, so nothing was applied: "
-            f"{'; '.join(refused)}. `pawl terraform check` says what fixes it."
+            f"Terraform's plan to replace {name} is not allowed, so nothing was applied: "
+            f"{'; '.join(refused)}. Run `pawl terraform check` after you fix the module."
         )
 
 

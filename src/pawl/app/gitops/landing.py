@@ -119,14 +119,17 @@ def merged(repository: Repository, folder: Path, branch: str) -> Commit:
 async def apply_beside(
     infrastructure: Infrastructure, hosts: Sequence[HostConfig], *, goes_on: bool
 ) -> None:
-    """Apply what was merged beside the machines. Where that would touch one, nothing is applied and
-    `Refused` raised; not so before a run that `goes_on`, for it may have left one half made."""
+    """Apply the merged Terraform configuration, or raise `Refused` if the policy forbids its plan.
+
+    Before a run resumes (`goes_on`), a forbidden plan is skipped instead, because the run may have
+    left a machine partly replaced.
+    """
     declared = await infrastructure.plan()
     harm = machines_touched(declared)
     if other := elsewhere(declared, hosts):
         raise Refused([f"Terraform would work on another cluster: {o}" for o in other])
     if harm and not goes_on:
-        raise Refused([f"Terraform would touch machines by itself: {h}" for h in harm])
+        raise Refused([f"Terraform's plan is not allowed: {h}" for h in harm])
     if not harm and (
         declared.changes or any(not o.nothing for o in declared.output_changes.values())
     ):

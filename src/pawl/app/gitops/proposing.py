@@ -61,7 +61,7 @@ def origin(repository: Repository, *folders: Path) -> str:
 
 
 def machines_touched(declared: TerraformPlan) -> tuple[str, ...]:
-    """Return what an apply would do to machines. Raises StepFailed where that cannot be told."""
+    """Return the policy violations of a plan. Raises StepFailed if its output is malformed."""
     try:
         return touched(declared)
     except ValueError as error:
