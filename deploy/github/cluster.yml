@@ -1,13 +1,13 @@
 # .github/workflows/cluster.yml: clusters upgraded by pull request (docs/gitops.md).
 #
-# Each environment is a folder below envs/. The runner must reach the machines, so it is your own, and
-# whoever gets a job onto it is root on them. Before you merge this file:
-#   - protect `main`, and let a new push take back the approvals of a pull request;
-#   - make the environments `plan` and `prod`, with required reviewers (GitHub makes one that is missing
-#     by itself, without any);
-#   - put the runner into a group of your organization that only
-#     OWNER/REPO/.github/workflows/cluster.yml@refs/heads/main may use. Else a branch that changes this
-#     file gets onto it unseen.
+# Each environment is a folder below envs/ and has its own self-hosted runner. Anyone who can run a job on
+# a runner has root access to that environment's machines. Before you merge this file:
+#   - Protect `main`, and dismiss stale approvals when new commits are pushed.
+#   - Create the environments `plan-dev`, `plan-prod` and `prod` with required reviewers, and enable
+#     "Prevent self-review" on each. GitHub creates a missing environment without any protection.
+#   - Create the runner groups `pawl-dev` and `pawl-prod`, and restrict both to the workflow
+#     OWNER/REPO/.github/workflows/cluster.yml@refs/heads/main. Give each runner the label of its group,
+#     and the keys of that environment only.
 name: cluster
 on:
   pull_request_target: # with this file as it is on `main`, not as the pull request has it
@@ -20,10 +20,12 @@ permissions:
 jobs:
   plan:
     # It runs the pawl.yaml and the Terraform of the pull request beside the keys of the machines. So never
-    # for a fork, and only once a reviewer of the environment `plan` has read that commit.
-    environment: plan
+    # for a fork, and only once a reviewer of this environment has read that commit.
+    environment: plan-${{ matrix.env }}
     if: github.event_name == 'pull_request_target' && github.event.pull_request.head.repo.full_name == github.repository
-    runs-on: [self-hosted, clusters]
+    runs-on:
+      group: pawl-${{ matrix.env }}
+      labels: pawl-${{ matrix.env }}
     permissions:
       contents: read
       pull-requests: write
@@ -32,10 +34,11 @@ jobs:
       matrix:
         env: [dev, prod]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with:
           ref: ${{ github.event.pull_request.head.sha }} # what was reviewed, whatever was pushed since
           fetch-depth: 0
+          persist-credentials: false
       - id: plan
         run: pawl gitops plan "envs/$ENV" > plan.md
         env:
@@ -47,7 +50,9 @@ jobs:
           NUMBER: ${{ github.event.pull_request.number }}
   apply:
     if: github.event_name == 'push'
-    runs-on: [self-hosted, clusters]
+    runs-on:
+      group: pawl-${{ matrix.env }}
+      labels: pawl-${{ matrix.env }}
     strategy:
       max-parallel: 1 # dev first; prod waits for its reviewers
       matrix:
@@ -58,9 +63,10 @@ jobs:
       cancel-in-progress: false
     timeout-minutes: 720
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with:
           fetch-depth: 0
+          persist-credentials: false
           clean: false
       # What an earlier job has left, such as an override.tf, Terraform would read too. Its modules and
       # providers stay, for an apply that has outlived its job. So `state`, `backup.directory` and keys must
@@ -68,8 +74,13 @@ jobs:
       - run: git clean --quiet -ffdx --exclude='**/.terraform/*/'
       # A job that is started again or approved late gets `main` as it was then. pawl must see it as it
       # is now, to refuse what a newer merge has replaced.
-      - run: git fetch --quiet origin +refs/heads/main:refs/remotes/origin/main
-      - run: pawl gitops apply "envs/$ENV" # killed? Start the job again: it goes on where it was
+      - run: >-
+          git -c credential.helper=
+          -c 'credential.helper=!f() { echo username=x-access-token; echo "password=$TOKEN"; }; f'
+          fetch --quiet origin +refs/heads/main:refs/remotes/origin/main
+        env:
+          TOKEN: ${{ github.token }} # for this step only: Terraform must not find it in .git/config
+      - run: pawl gitops apply "envs/$ENV" --branch main # killed? Start the job again: it goes on where it was
         env:
           ENV: ${{ matrix.env }}
       - if: always()

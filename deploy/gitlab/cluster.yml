@@ -1,10 +1,13 @@
 # .gitlab-ci.yml, or included by it: clusters upgraded by merge request (docs/gitops.md).
 #
-# Each environment is a folder below envs/. The runner must reach the machines, so it is your own, and
-# whoever gets a job onto it is root on them. In the project's settings: protect `main`, and the
-# environment `prod` with approvals; mark the runner as protected, so that no other branch gets onto it.
+# Each environment is a folder below envs/ and has its own runner. Anyone who can run a job on a runner has
+# root access to that environment's machines. In the project's settings:
+#   - Protect `main`, and prevent approval by a merge request's author.
+#   - Protect the environment `prod` with approvals, and do not let the pipeline's triggerer approve.
+#   - Tag the runners `pawl-dev` and `pawl-prod`, mark them as protected, disable untagged jobs, and give each
+#     the keys of its environment only.
 .environments:
-  tags: [clusters]
+  tags: [pawl-$ENV]
   variables:
     GIT_DEPTH: "0"
     GIT_CLEAN_FLAGS: -ffdx --exclude=**/.terraform/*/ # for an apply that has outlived its job
@@ -39,7 +42,7 @@ cluster plan:
   interruptible: false
   timeout: 12h
   script:
-    - pawl gitops apply "envs/$ENV" # killed? Start the job again: it goes on where it was
+    - pawl gitops apply "envs/$ENV" --branch "$CI_DEFAULT_BRANCH" # killed? Start the job again: it goes on where it was
   after_script:
     - pawl report --config "envs/$ENV/pawl.yaml" > "report-$ENV.md" || true
   artifacts:

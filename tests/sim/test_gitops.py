@@ -114,9 +114,11 @@ async def test_only_what_is_merged_runs(repo: Repo) -> None:
     repo.commit("dev: etcd 3.6.14", dev=NEW)
     with pytest.raises(Refused, match="is not on the protected branch main: merge it first"):
         await land(session, git, repo.at / "dev")
-    session.config = replace(session.config, gitops=replace(repo.config("dev"), branch="trunk"))
-    with pytest.raises(Refused, match="the branch trunk is not known here"):
+    session.config = replace(session.config, gitops=replace(repo.config("dev"), branch="etcd"))
+    with pytest.raises(Refused, match="is not on the protected branch main"):
         await land(session, git, repo.at / "dev")
+    with pytest.raises(Refused, match="the branch trunk is not known here"):
+        await land(session, git, repo.at / "dev", branch="trunk")
     session.config = replace(session.config, gitops=repo.config("dev"))
     repo.git("switch", "-q", "--detach", "main")
     repo.git("branch", "-f", "main", "etcd")

@@ -81,7 +81,7 @@ class Jobs:
         git, folder = Git(self.repo.at), self.repo.at / "dev"
         if terraform is not None:
             terraform.directory = folder
-        result = await land(self.session(), git, folder, terraform, again=again)
+        result = await land(self.session(), git, folder, terraform, actor="ben", again=again)
         assert result is None or result.ended
         return result.ended.outcome if result and result.ended else ""
 
@@ -278,9 +278,9 @@ async def test_the_comment_on_a_large_cluster_is_short_enough_for_a_forge(tmp_pa
 
 
 @virtual
-async def test_an_approval_names_who_has_merged(tmp_path: Path) -> None:
+async def test_approver_is_the_actor_of_the_job_and_not_the_commit_author(tmp_path: Path) -> None:
     jobs = Jobs(tmp_path)
     assert await jobs.land() == "done"
     (merge,) = Git(jobs.repo.at).changes(jobs.repo.at / "dev")[:1]
     approved = [e for e in jobs.cluster.journal.events(orders.APPROVALS) if isinstance(e, Approved)]
-    assert {(e.by, e.why) for e in approved} == {("ana", f"merge {merge.id}")}
+    assert {(e.by, e.why) for e in approved} == {("ben", f"merge {merge.id}")}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +15,7 @@ from pawl.adapters.git import Git
 from pawl.app.gitops.landing import merged
 from pawl.cli import exit_codes
 from pawl.cli.main import main
+from pawl.cli.who import ci_actor, who
 from pawl.model.errors import Refused
 from support_fleet import Site
 from support_pki import credentials
@@ -122,3 +124,31 @@ def test_the_lint_action_runs_nothing_of_the_pull_request(tmp_path: Path) -> Non
     given = {"PATH": f"{tmp_path}/bin", "VERSION": "", "GITHUB_ACTION_PATH": "/no/such/place"}
     subprocess.run(["/bin/bash", "-c", install], cwd=tmp_path, env=given, check=False)
     assert not (tmp_path / "ran").exists()
+
+
+def test_each_environment_has_its_own_runner() -> None:
+    runner = "pawl-${{ matrix.env }}"
+    for job in yaml.safe_load(GITHUB.read_text())["jobs"].values():
+        assert job["runs-on"] == {"group": runner, "labels": runner}
+        assert job["environment"].endswith("${{ matrix.env }}")
+    jobs = yaml.safe_load(GITLAB.read_text()).values()
+    assert [job["tags"] for job in jobs if "tags" in job] == [["pawl-$ENV"]]
+
+
+def test_actions_are_pinned_by_commit_and_store_no_token() -> None:
+    jobs = (
+        *yaml.safe_load(GITHUB.read_text())["jobs"].values(),
+        yaml.safe_load(LINT.read_text())["runs"],
+    )
+    steps = [step for job in jobs for step in job["steps"] if "uses" in step]
+    assert steps
+    for step in steps:
+        assert re.fullmatch(r"[\w/-]+@[0-9a-f]{40}", step["uses"])
+        if step["uses"].startswith("actions/checkout@"):
+            assert step["with"]["persist-credentials"] is False
+
+
+def test_approver_comes_from_the_ci_system() -> None:
+    assert ci_actor({"GITHUB_ACTOR": "ben", "GIT_AUTHOR_NAME": "ana"}) == "ben"
+    assert ci_actor({"GITLAB_USER_LOGIN": "ben"}) == "ben"
+    assert ci_actor({"GIT_AUTHOR_NAME": "ana"}) == who()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import getpass
 import os
 import socket
+from collections.abc import Mapping
 
 
 def user() -> str:
@@ -19,3 +20,9 @@ def user() -> str:
 def who() -> str:
     """Return who gives the order: the user, or their number, and the machine."""
     return f"{user() or f'uid-{os.getuid()}'}@{socket.gethostname()}"
+
+
+def ci_actor(environment: Mapping[str, str]) -> str:
+    """Return the authenticated user who triggered the CI job, or the local user outside of CI."""
+    names = ("GITLAB_USER_LOGIN", "FORGEJO_ACTOR", "GITHUB_ACTOR")
+    return next((environment[name] for name in names if environment.get(name)), None) or who()

@@ -35,6 +35,8 @@ async def land(
     folder: Path,
     infrastructure: Infrastructure | None = None,
     *,
+    branch: str = "main",
+    actor: str = "unknown",
     again: bool = False,
     progress: Progress = SILENT,
     orders: Orders = no_orders,
@@ -43,9 +45,13 @@ async def land(
     """Bring the cluster to the versions that were merged, and return how the run ended; None where
     it runs them already. `folder` holds all that describes the environment. `again`: also where a
     person has given up the run of this merge, or gone further. Raises `Refused` with every
-    reason."""
+    reason.
+
+    The CI job supplies the protected `branch` and the `actor` who is recorded as the approver. A
+    commit controls its own pawl.yaml and its author field, so neither can be trusted for that.
+    """
     config, journal = cluster.config.gitops, cluster.journal
-    merged(repository, folder, config.branch)
+    merged(repository, folder, branch)
     file = Path(config.versions)
     merge = next(iter(repository.changes(file)), repository.head())
     wanted = bundle.read(repository.text(file) or "", str(file))
@@ -53,10 +59,10 @@ async def land(
         raise Refused(held)
     unfinished = begun.unfinished(journal)
     if infrastructure is not None:
-        merged(repository, infrastructure.directory, config.branch)  # it may lie elsewhere
+        merged(repository, infrastructure.directory, branch)  # it may lie elsewhere
         await infrastructure.prepare()  # also where a run goes on: this may be another checkout
         for module in infrastructure.modules():
-            merged(repository, module, config.branch)
+            merged(repository, module, branch)
         cluster.lock.acquire()  # or Locked: a run's own plans of Terraform would go stale
         try:
             await apply_beside(infrastructure, cluster.config.hosts, goes_on=bool(unfinished))
@@ -82,7 +88,7 @@ async def land(
     if not again and (reasons := gone_further(repository, file, wanted, made)):
         raise Refused(reasons)
     names = dict.fromkeys(s.approval for s in made.steps if s.approval)
-    approve(cluster, made, "plan", *names, by=merge.by, why=begun.reason(merge))
+    approve(cluster, made, "plan", *names, by=actor, why=begun.reason(merge))
     return await run(cluster, made, progress=progress, orders=orders, wait=False, probe=probe)
 
 
@@ -101,7 +107,7 @@ def merged(repository: Repository, folder: Path, branch: str) -> Commit:
     if there is None:
         reasons.append(
             f"the branch {branch} is not known here, so nobody can tell whether commit "
-            f"{commit.id[:12]} was merged: fetch it, or name the right one in gitops.branch"
+            f"{commit.id[:12]} was merged: fetch it, or pass the right one with --branch"
         )
     elif not there:
         reasons.append(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from functools import partial
 from pathlib import Path
@@ -22,6 +23,7 @@ from pawl.cli import exit_codes
 from pawl.cli.commands.plan import refusal_code
 from pawl.cli.options import OUTPUT, SWITCH, Live
 from pawl.cli.screen import RunScreen, exit_code, signals
+from pawl.cli.who import ci_actor
 from pawl.model.durations import duration
 from pawl.model.errors import ConfigError, Refused
 from pawl.report import proposal
@@ -66,6 +68,7 @@ async def apply(
     environment: Environment,
     /,
     *,
+    branch: str = "main",
     again: Annotated[bool, SWITCH] = False,
     probe: Annotated[bool, Parameter(help="As in `pawl run`.")] = True,
     output: Annotated[Live, OUTPUT] = "table",
@@ -81,6 +84,8 @@ async def apply(
 
     Parameters
     ----------
+    branch
+        The protected branch. Set it in the CI job; pawl.yaml cannot override it.
     again
         Also where somebody has ended the run of this merge, taken it back, or upgraded further.
     """
@@ -91,6 +96,8 @@ async def apply(
             session.repository,
             _folder(environment),
             session.infrastructure,
+            branch=branch,
+            actor=ci_actor(os.environ),
             again=again,
             orders=signals,
             probe=probe,

@@ -9,7 +9,7 @@ _pawl() {
   prev="${COMP_WORDS[COMP_CWORD-1]}"
 
   # Build list of options that take values (to skip their arguments)
-  local options_with_values='--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
+  local options_with_values='--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
 
   # Build list of all valid command names (to distinguish from positionals)
   local all_commands='abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report resume revert rollback run runs scan schema serve ssh start status stop stored support-bundle terraform up verify versions waive watch watch-upgrade work workloads'
@@ -1844,7 +1844,7 @@ _pawl() {
           ;;
         "gitops apply")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--again" "--probe" "--no-probe" "--output" "-o" "--help" "-h" "--version")
+            local -a _c=("--branch" "--again" "--probe" "--no-probe" "--output" "-o" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1856,6 +1856,9 @@ _pawl() {
               _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
             fi
             case "$_value_prev" in
+              --branch)
+                COMPREPLY=()
+                ;;
               --output)
                 local -a _c=("table" "json")
                 local _q

@@ -1837,6 +1837,7 @@ _cyclopts_pawl() {
                   esac
                   _arguments \
                     '1:Folder of the environment, with its pawl.yaml.:_files' \
+                    '*--branch[The protected branch. Set it in the CI job; pawl.yaml cannot override it.]:branch' \
                     '--again[Also where somebody has ended the run of this merge, taken it back, or upgraded…]' \
                     '--probe[As in pawl run.]' \
                     '--no-probe[As in pawl run.]' \

@@ -11,7 +11,8 @@ class GitopsConfig(Section, frozen=True, kw_only=True):
     """How pull requests upgrade this cluster; docs/gitops.md."""
 
     branch: str = "main"
-    """The protected branch. `pawl gitops apply` runs what was merged there, and nothing else."""
+    """The target branch of the pull requests that `promote` and `revert` prepare. `pawl gitops
+    apply` ignores it and takes `--branch` from the CI job."""
     versions: LocalPath = "versions.auto.tfvars.json"
     """The one file that a pull request changes: `{"etcd": "3.6.14", "kubernetes": "1.37.0"}`. Other
     values may stand in it."""
