@@ -252,6 +252,7 @@ BLOCKED: dict[str, tuple[str, str, Change]] = {
         lambda m: m.write("pki/kubelet.key", m.ca.key),
     ),
     "kubeconfig is not YAML": ("H020", "kubelet.conf", lambda m: m.write("kubelet.conf", "a: [")),
+    "kubeconfig is zeroed": ("H020", "is empty", lambda m: m.write("kubelet.conf", "\0" * 99)),
     "configuration is empty": ("H020", "config.yaml", lambda m: m.write("config.yaml", "")),
     "certificate is empty": ("H020", "current.pem", lambda m: m.rotated.write_text("")),
     "key is truncated": (

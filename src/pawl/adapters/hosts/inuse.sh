@@ -8,7 +8,6 @@
 LC_ALL=C
 export LC_ALL
 largest=262144
-tab='	'
 say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
 why_not() { # PATH: prints why it cannot be read, nothing when it can
 	[ -e "$1" ] || { echo "it is not there"; return; }

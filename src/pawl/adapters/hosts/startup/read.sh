@@ -111,7 +111,8 @@ END {
 }'
 
 yaml() { # PATH
-	{ awk "$redact" <"$1" 2>/dev/null || echo unsupported; } | {
+	# A crash can leave a file filled with NUL bytes, which not every awk handles.
+	{ tr -d '\000' <"$1" | awk "$redact" 2>/dev/null || echo unsupported; } | {
 		redacted='' number=0 status=ok
 		while IFS= read -r line; do
 			case $line in
