@@ -1,136 +1,194 @@
-"""The commands that put a snapshot back, on three real etcd members: SSH and systemd are played by
-small scripts, all else is as it is printed. Whole machines: tests/lab/test_restore.py."""
+"""`pawl etcd` and the rollback script against three real etcd members, over a real sshd.
+
+systemd is a small script, and the API server answers only health checks. Each member takes its
+settings from a different source. Whole machines are tested in tests/lab/test_restore.py.
+"""
 
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import signal
-import socket
+import ssl
 import subprocess
+import sys
+import threading
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
+import anyio
 import pytest
-from msgspec.structs import replace
+import yaml
+from support_sshd import sshd
 
+from pawl.app.wiring import open_session
 from pawl.model.backup import Backup, Kept
-from pawl.model.facts.cluster import ClusterState, Installed
-from pawl.model.settings.layout import LayoutConfig
+from pawl.model.settings.access import SshConfig
 from pawl.planning.ways_back import restore
 from support_binaries import binaries
-from support_clusters import cluster, config
+from support_pki import credentials
+from support_ports import free_ports
 
 OLD, NEW = "3.5.33", "3.6.14"
 HOSTS = {f"etcd-{n}": f"127.0.0.{n + 1}" for n in (1, 2, 3)}
-SSH = """#!/bin/sh
-for word; do
-	case $word in root@*) HOST=${word#root@} ;; esac
-	last=$word
-done
-export HOST
-exec sh -c "$last"
-"""
 SYSTEMCTL = """#!/bin/sh
-[ "$1" = --no-block ] && shift
-[ "$2" = etcd.service ] || exit 0
-read -r pid <"$RIG/$HOST.pid" || true
-kill "$pid" 2>/dev/null
-while grep -q '^State:.[^Z]' "/proc/$pid/status" 2>/dev/null; do sleep 0.05; done
-[ "$1" = stop ] && exit 0
-"$RIG/$HOST.sh" >>"$RIG/$HOST.log" 2>&1 </dev/null &
-echo $! >"$RIG/$HOST.pid"
+set -- $SSH_CONNECTION "$@"
+host={at}/$3
+shift 4
+[ "$1" != --no-block ] || shift
+case "$*" in *etcd.service*) ;; *) exit 0 ;; esac
+case $1 in
+show) echo "ExecStart={{ path=etcd ; argv[]=$(cat "$host.command") ; }}"
+	echo "Environment=$(cat "$host.environment")"; exit ;;
+stop | restart) ;;
+*) exit 0 ;;
+esac
+[ ! -e "$host.fails-to-$1" ] || {{ echo "Failed to $1 etcd.service" >&2; exit 1; }}
+read -r pid <"$host.pid" && kill -9 "$pid" 2>/dev/null
+while grep -q '^State:.[^Z]' "/proc/${{pid:-0}}/status" 2>/dev/null; do sleep 0.05; done
+[ "$1" = restart ] || exit 0
+setsid env $(cat "$host.environment" "$host.command") >>"$host.log" 2>&1 </dev/null &
+echo $! >"$host.pid"
 """
+
+
+class HealthOnly(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        bodies = {"/readyz": b"ok", "/version": b'{"gitVersion": "v1.36.0"}'}
+        body = bodies.get(self.path.partition("?")[0], b"")
+        self.send_response_only(200 if body else 503)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
 
 
 class Rig:
-    """Three members below `at`, with one place of binaries for all."""
+    """Three members below `at`, which share one directory of binaries."""
 
-    def __init__(self, at: Path) -> None:
+    def __init__(self, at: Path, ssh: SshConfig) -> None:
         self.at = at
-        self.environment = {"PATH": f"{at}:{os.environ['PATH']}", "RIG": str(at)}
-        with socket.socket() as a, socket.socket() as b:
-            a.bind(("127.0.0.2", 0))
-            b.bind(("127.0.0.2", 0))
-            self.client, self.peer = a.getsockname()[1], b.getsockname()[1]
+        self.client, self.peer = free_ports(2)
+        credentials(at)
+        self.api = ThreadingHTTPServer(("127.0.0.1", 0), HealthOnly)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(at / "etcd.crt", at / "etcd.key")
+        self.api.socket = context.wrap_socket(self.api.socket, server_side=True)
+        threading.Thread(target=self.api.serve_forever, daemon=True).start()
+        api = self.api.server_port
         for version in (OLD, NEW):
             binaries("etcd", version, at / "opt/etcd" / version)
-        for name, text in (("ssh", SSH), ("systemctl", SYSTEMCTL)):
-            self._program(name, text)
-        peers = ",".join(f"{n}=http://{a}:{self.peer}" for n, a in HOSTS.items())
-        for name, address in HOSTS.items():
-            client, peer = f"http://{address}:{self.client}", f"http://{address}:{self.peer}"
-            self._program(
-                f"{address}.sh",
-                f"#!/bin/sh\nexec {at}/opt/etcd/current/etcd --name={name} "
-                f"--data-dir={at}/data/{name} --initial-cluster={peers} --unsafe-no-fsync "
-                f"--listen-client-urls={client} --advertise-client-urls={client} "
-                f"--listen-peer-urls={peer} --initial-advertise-peer-urls={peer}\n",
-            )
-            (at / f"{address}.pid").touch()
+        self._systemctl = at / "sshd/sshd-bin/systemctl"
+        self._systemctl.write_text(SYSTEMCTL.format(at=at))
+        for name in HOSTS:
+            self._configure(name)
+        hosts = [{"name": n, "address": a, "roles": ["etcd"]} for n, a in HOSTS.items()]
+        self.config = at / "pawl.yaml"
+        config = {
+            "cluster": "shop",
+            "hosts": [*hosts, {"name": "cp", "address": "127.0.0.1", "roles": ["control-plane"]}],
+            "ssh": {"port": ssh.port, "key": ssh.key, "known_hosts": ssh.known_hosts},
+            "etcd": {"ca": "ca.crt", "cert": "etcd.crt", "key": "etcd.key"}
+            | {"client_port": self.client},
+            "api": {"endpoint": f"https://127.0.0.1:{api}", "kubeconfig": "kubeconfig"}
+            | {"port": api},
+            "layout": {"root": f"{at}/opt", "epoch": f"{at}/host/{{cluster}}.epoch"},
+            "backup": {"directory": "backups"},
+            "state": f"{at}/state",
+        }
+        self.config.write_text(yaml.safe_dump(config))
 
-    def _program(self, name: str, text: str) -> None:
-        (self.at / name).write_text(text)
-        (self.at / name).chmod(0o755)
+    def _configure(self, name: str) -> None:
+        """etcd-1 uses flags and a WAL directory, etcd-2 variables, etcd-3 a configuration file."""
+        at, address = self.at, HOSTS[name]
+        client, peer = f"https://{address}:{self.client}", f"http://{address}:{self.peer}"
+        tls = {"cert-file": f"{at}/etcd.crt", "key-file": f"{at}/etcd.key"}
+        settings = {
+            "name": name,
+            "data-dir": f"{at}/data/{name}",
+            "initial-cluster": ",".join(f"{n}=http://{a}:{self.peer}" for n, a in HOSTS.items()),
+            "listen-client-urls": client,
+            "advertise-client-urls": client,
+            "listen-peer-urls": peer,
+            "initial-advertise-peer-urls": peer,
+        }
+        command, environment = [f"{at}/opt/etcd/current/etcd"], []
+        if name == "etcd-1":
+            command += [f"--{k}={v}" for k, v in (settings | tls).items()]
+            command.append(f"--wal-dir={at}/wal")
+        elif name == "etcd-2":
+            pairs = (settings | tls).items()
+            environment = [f"ETCD_{k.upper().replace('-', '_')}={v}" for k, v in pairs]
+        else:
+            document = {**settings, "client-transport-security": tls, "enable-grpc-gateway": True}
+            (at / "etcd.yml").write_text(yaml.safe_dump(document))
+            command += [f"--config-file={at}/etcd.yml", f"--data-dir={at}/ignored"]
+        (at / f"{address}.command").write_text(" ".join(command) + "\n")
+        (at / f"{address}.environment").write_text(" ".join(environment) + "\n")
+        (at / f"{address}.pid").touch()
 
-    def run(self, version: str) -> None:
-        """Every member anew, by this version."""
+    def systemctl(self, verb: str) -> None:
+        for address in HOSTS.values():
+            environment = {**os.environ, "SSH_CONNECTION": f"- - {address} -"}
+            subprocess.run([self._systemctl, verb, "etcd.service"], check=True, env=environment)
+
+    def start(self, version: str) -> None:
+        """Restart every member with this version."""
         current = self.at / "opt/etcd/current"
         current.unlink(missing_ok=True)
         current.symlink_to(version)
-        for verb in ("stop", "restart"):
-            for address in HOSTS.values():
-                order = ["systemctl", verb, "etcd.service"]
-                subprocess.run(order, check=True, env={**self.environment, "HOST": address})
+        self.systemctl("stop")
+        self.systemctl("restart")
 
     def etcdctl(self, *words: str, hosts: Iterable[str] = HOSTS) -> str:
-        """Once the members answer."""
-        ends = ",".join(f"http://{HOSTS[h]}:{self.client}" for h in hosts)
-        argv = [str(self.at / "opt/etcd" / NEW / "etcdctl"), "--endpoints", ends, *words]
+        """Run etcdctl until it succeeds."""
+        ends = ",".join(f"https://{HOSTS[h]}:{self.client}" for h in hosts)
+        argv = [f"{self.at}/opt/etcd/{NEW}/etcdctl", f"--cacert={self.at}/ca.crt"]
+        argv += ["--endpoints", ends, *words]
         end = time.monotonic() + 60
         while (ran := subprocess.run(argv, capture_output=True, text=True, check=False)).returncode:
             assert time.monotonic() < end, ran.stderr
             time.sleep(0.2)
         return ran.stdout.strip()
 
-    def state(self) -> ClusterState:
-        """What pawl would see of the members, beside an API server that is none."""
-        seen = cluster(etcd=NEW)
-        return replace(
-            seen,
-            hosts=tuple(
-                replace(
-                    h,
-                    address=HOSTS.get(h.name, h.address),
-                    installed=(
-                        Installed(component="etcd", flags=(f"--data-dir={self.at}/data/{h.name}",)),
-                    ),
-                )
-                for h in seen.hosts
-            ),
-            members=tuple(
-                replace(m, peer_urls=(f"http://{HOSTS[m.host]}:{self.peer}",)) for m in seen.members
-            ),
-        )
+    def values(self) -> set[str]:
+        return {self.etcdctl("get", "key", "--print-value-only", hosts=[h]) for h in HOSTS}
+
+    def argv(self, verb: str) -> list[str]:
+        return [sys.executable, "-m", "pawl", "etcd", verb, f"--config={self.config}"]
+
+    def pawl(self, verb: str, *words: str, code: int = 0, stdin: str = "") -> str:
+        """Run `pawl etcd`; return its output, or its error message if it is expected to fail."""
+        argv = [*self.argv(verb), *words]
+        ran = subprocess.run(argv, input=stdin, capture_output=True, text=True, check=False)
+        assert ran.returncode == code, ran.stdout + ran.stderr
+        return ran.stderr if code else ran.stdout
 
 
 @pytest.fixture
 def rig(tmp_path: Path) -> Iterator[Rig]:
-    made = Rig(tmp_path)
-    yield made
-    for address in HOSTS.values():
-        if pid := (tmp_path / f"{address}.pid").read_text().strip():
-            os.kill(int(pid), signal.SIGKILL)
+    (tmp_path / "sshd").mkdir()
+    with sshd(tmp_path / "sshd", ("127.0.0.1", *HOSTS.values())) as ssh:
+        made = Rig(tmp_path, ssh)
+        yield made
+    made.api.shutdown()
+    made.api.server_close()
+    for file in tmp_path.glob("*.pid"):
+        with suppress(ValueError, ProcessLookupError):
+            os.kill(int(file.read_text()), signal.SIGKILL)
 
 
-def test_members_go_back_to_the_data_and_the_binary_of_then(rig: Rig) -> None:
+def test_rollback_script_restores_data_and_binary_and_verifies_them(rig: Rig) -> None:
     snapshot = rig.at / "a snapshot.db"
-    rig.run(OLD)
+    rig.start(OLD)
     rig.etcdctl("put", "key", "then")
     rig.etcdctl("snapshot", "save", str(snapshot), hosts=["etcd-1"])
-    rig.run(NEW)
+    rig.start(NEW)
     rig.etcdctl("put", "key", "since")
+    assert rig.values() == {"since"}
     backup = Backup(
         step="etcd/3.6.14/backup-before-etcd-last-member",
         path=str(snapshot),
@@ -140,20 +198,71 @@ def test_members_go_back_to_the_data_and_the_binary_of_then(rig: Rig) -> None:
         etcd=OLD,
         proof="",
     )
-    conf = config(state := rig.state())
-    conf = replace(conf, layout=LayoutConfig(root=str(rig.at / "opt")))
-    versions = {("etcd", host): OLD for host in HOSTS}
+
+    async def generate() -> str:
+        async with open_session(rig.config) as session:
+            made, versions = Kept(run="r", at=0.0, backup=backup), {("etcd", h): OLD for h in HOSTS}
+            state = await session.observe()
+            return restore.script(state, session.config, made, versions, rig.argv("verify"))
+
     script = rig.at / "restore.sh"
-    script.write_text(restore.script(state, conf, Kept(run="r", at=0.0, backup=backup), versions))
-    for _ in range(2):  # run again, it finds its work done
-        ran = subprocess.run(
-            ["sh", script], capture_output=True, text=True, env=rig.environment, check=False
-        )
-        assert ran.returncode == 0, f"{script.read_text()}\n{ran.stdout}{ran.stderr}"
-        assert rig.etcdctl("get", "key", "--print-value-only") == "then"
+    script.write_text(anyio.run(generate))
+    for _ in range(2):  # a second run changes nothing
+        ran = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
+        assert ran.returncode == 0, f"{ran.stdout}{ran.stderr}"
+        assert ran.stdout.count("verified at revision") == len(HOSTS)
+        assert rig.values() == {"then"}
         status = rig.etcdctl("endpoint", "status", "-w", "json")
         assert status.count(f'"version":"{OLD}"') == len(HOSTS)
-        rig.etcdctl("put", "beside", "written since it was put back")
-    assert rig.etcdctl("get", "beside", "--print-value-only")
+        if not rig.etcdctl("get", "later"):
+            rig.etcdctl("put", "later", "written after the restore")
+    assert json.loads(rig.etcdctl("get", "later", "-w", "json"))["kvs"][0]["version"] == 1
     left = sorted(p.name for p in (rig.at / "data/etcd-1").iterdir())
     assert left == ["before-19700101T000000Z", "member"]
+    assert list((rig.at / "wal.before-19700101T000000Z").glob("*.wal"))
+
+
+def test_restore_command_resumes_and_recovers_a_cluster_that_is_down(rig: Rig) -> None:
+    rig.start(NEW)
+    rig.etcdctl("put", "key", "then")
+    assert rig.values() == {"then"}
+    saved = json.loads(rig.pawl("snapshot", "-o", "json"))
+    rig.etcdctl("put", "key", "since")
+
+    truncated = rig.at / "truncated.db"
+    truncated.write_bytes(Path(saved["path"]).read_bytes()[:-512])
+    assert "not a complete etcd snapshot" in rig.pawl("restore", str(truncated), "-y", code=2)
+    assert "not confirmed" in rig.pawl("restore", saved["path"], code=2, stdin="yes\n")
+    assert rig.values() == {"since"}
+
+    rig.systemctl("stop")
+    (rig.at / "data/etcd-2").rename(rig.at / "lost disk")
+    fault = rig.at / f"{HOSTS['etcd-3']}.fails-to-restart"
+    fault.touch()
+    assert "Failed to restart" in rig.pawl("restore", saved["path"], code=4, stdin="shop\n")
+    fault.unlink()
+    result = json.loads(rig.pawl("restore", saved["path"], "--yes", "-o", "json"))
+    assert result["revisions"] == dict.fromkeys(HOSTS, saved["revision"] + restore.BUMP)
+    assert rig.values() == {"then"}
+    (kept,) = (rig.at / "data/etcd-3").glob("before-*")
+    assert result["previous_data"]["etcd-3"] == str(kept)
+    assert (kept / "snap/db").exists()
+
+    rig.etcdctl(
+        "put", "key", "again"
+    )  # a completed restore is not resumed, and revisions only grow
+    again = json.loads(rig.pawl("restore", saved["path"], "--yes", "-o", "json"))
+    assert rig.values() == {"then"}
+    assert min(again["revisions"].values()) > 2 * restore.BUMP
+
+
+def test_verification_fails_for_members_on_other_data(rig: Rig) -> None:
+    rig.start(NEW)
+    rig.etcdctl("put", "key", "value")
+    assert rig.values() == {"value"}
+    rig.pawl("verify", "--revision=2")
+    with rig.config.open("a") as config:
+        config.write("policy: {timeouts: {member_healthy: 1}}\n")
+    assert rig.pawl("verify", "--revision=3", code=4).count("is at revision 2") == len(HOSTS)
+    error = rig.pawl("verify", "--revision=2", "--token=pawl-other", code=4)
+    assert error.count("not running on the restored data") == len(HOSTS)

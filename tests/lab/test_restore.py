@@ -44,6 +44,14 @@ def test_after_the_finish_the_snapshot_leads_back(etcd_cluster: Cluster, tmp_pat
         assert done.returncode == 0, f"{script.read_text()}\n{done.stdout}{done.stderr}"
         eventually("the old API server serves", lambda: api_server(cluster) == (OLD, "1.36"))
         assert cluster.etcdctl("etcd-2", "get", KEY, "--print-value-only") == "before"
+    assert "verified at revision" in done.stdout
+
+    saved = pawl.json("etcd", "snapshot")
+    cluster.etcdctl("etcd-1", "put", KEY, "after the manual snapshot")
+    restored = pawl.json("etcd", "restore", saved["path"], "--yes")
+    assert (len(restored["revisions"]), restored["warnings"]) == (3, [])
+    assert cluster.etcdctl("etcd-3", "get", KEY, "--print-value-only") == "before"
+    eventually("the API server serves again", lambda: api_server(cluster) == (OLD, "1.36"))
     assert len(cluster.members()) == 3
     again = cluster.operator()
     again.plan("--to", NEW, "--only", "control-plane", approve=())

@@ -47,7 +47,8 @@ def test_a_hostile_name_is_a_word_and_no_order(tmp_path: Path) -> None:
             proof="",
         ),
     )
-    script = restore.script(state, config(state), made, restore.restored(PLAN, state, made))
+    versions = restore.restored(PLAN, state, made)
+    script = restore.script(state, config(state), made, versions, ["true"])
     (tmp_path / "restore.sh").write_text(script)
     (tmp_path / "ssh").write_text(SSH.format(said=tmp_path / "said"))
     (tmp_path / "ssh").chmod(0o755)

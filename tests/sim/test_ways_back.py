@@ -179,6 +179,10 @@ def put_back(cluster: SimCluster, found: WaysBack, way: Way) -> None:
             case "choose":
                 assert order.version in host.staged[order.component]
                 host.current[order.component] = order.version
+            case "verify":
+                assert not any(
+                    world.host(a.host).units["kube-apiserver"].up for a in found.state.api_servers
+                )
             case "start":
                 world.stop(host, order.component)
                 world.start(host, order.component)

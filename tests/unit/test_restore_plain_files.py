@@ -9,7 +9,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from pawl.compat.inuse.etcd import Launch, resolve
 from pawl.model.backup import Backup, Kept
+from pawl.model.errors import Refused
+from pawl.model.facts import edits
+from pawl.model.facts.etcd_settings import Setting
 from pawl.model.facts.images import image_of
 from pawl.model.settings.layout import LayoutConfig, ProgramConfig
 from pawl.planning.ways_back import pods, restore
@@ -80,6 +84,23 @@ def test_a_static_pod_has_stopped_only_once_its_containers_are_gone(
     assert (done.returncode == 0) is answers
     assert left.exists() is not answers
     assert (manifests / "etcd.yaml").exists() is not answers
+
+
+def test_script_restores_into_the_host_directory_of_a_static_pod() -> None:
+    flag = Setting(name="--data-dir", value="/var/lib/etcd")
+    launch = Launch(settings=(flag,), directory="/", mounts={"/var/lib/etcd": "/srv/real"})
+    state = edits.installed(
+        cluster(members=1), "etcd-1", "etcd", pod=True, settings=resolve(launch)
+    )
+    backup = Backup(step="", path="/b", sha256="0", size=1, revision=1, etcd="3.5.33", proof="")
+    made = Kept(run="r", at=0.0, backup=backup)
+    script = restore.script(state, config(state), made, {("etcd", "etcd-1"): "3.5.33"})
+    assert "/srv/real/member" in script
+    assert "/var/lib/etcd" not in script
+    assert script.index("etcd verify --revision=1000000001") < script.index("Starting kube-api")
+    state = edits.installed(state, "etcd-1", "etcd", settings=resolve(replace(launch, mounts={})))
+    with pytest.raises(Refused, match="not in a known directory"):
+        restore.members_of(state, config(state))
 
 
 def _unquoted(word: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 
 import msgspec
@@ -104,7 +105,15 @@ async def take(found: WaysBack, session: Tools, to_step: str = "") -> Taken:
     if before is not None:
         before = await completed(before, state, session.artifacts, session.runtime)
         return Taken(way=named, plan=before, then=True)
-    return Taken(way=named, commands=restore.script(state, config, made, versions))
+    verifier = (
+        sys.executable,
+        "-m",
+        "pawl",
+        "etcd",
+        "verify",
+        f"--config={session.path.absolute()}",
+    )
+    return Taken(way=named, commands=restore.script(state, config, made, versions, verifier))
 
 
 async def nodes_back(found: WaysBack, session: Tools) -> Plan:

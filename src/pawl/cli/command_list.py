@@ -16,6 +16,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Upgrade", "resume", "run:resume", "Lift a pause, or try a failed step again."),
     ("Upgrade", "abort", "run:abort", "End a run and give back what it took."),
     ("Upgrade", "rollback", "rollback:rollback", "Go back by the nearest way that is open."),
+    ("Upgrade", "etcd", "etcd:app", "Save an etcd snapshot, or restore one on every member."),
     ("Upgrade", "runs", "run:runs", "List runs and how they stand."),
     ("Upgrade", "fleet", "fleet:app", "Upgrade many clusters in waves."),
     ("Upgrade", "serve", "serve:serve", "Serve a web page: live state, plans to approve."),

@@ -27,7 +27,19 @@ class Hash(msgspec.Struct, frozen=True, kw_only=True):
     compact_revision: int
 
 
+class MemberRevision(msgspec.Struct, frozen=True, kw_only=True):
+    """A member's current revision and identity. `peer_urls` is empty if it has no quorum."""
+
+    revision: int
+    member_id: int
+    peer_urls: tuple[str, ...] = ()
+
+
 class Etcd(Protocol):
+    async def revision(self, host: str) -> MemberRevision:
+        """Query the member at this host's own endpoint. Raises `Unreachable`."""
+        ...
+
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
         """Ask the leader's own endpoint (a follower refuses). Raises `Temporary` if refused."""
         ...

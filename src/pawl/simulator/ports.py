@@ -20,7 +20,7 @@ from pawl.model.settings.layout import OF_ROLE
 from pawl.model.settings.policy import TimeoutConfig
 from pawl.model.version import Minor, Version
 from pawl.ports.artifacts import Artifact, ArtifactFile, Report, silent
-from pawl.ports.etcd import Hash, Snapshot
+from pawl.ports.etcd import Hash, MemberRevision, Snapshot
 from pawl.ports.lease import LeaseRecord
 from pawl.ports.machines import Image
 from pawl.ports.observer import EVERYTHING, Part
@@ -115,6 +115,9 @@ class SimEtcdPort(SimPort):
         etcd.lead(to_host)
         world.changed("move-leader", to_host)
         world.trigger("after", "move-leader", to_host)
+
+    async def revision(self, host: str) -> MemberRevision:
+        raise Unreachable("The simulator does not model etcd revisions.")
 
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:
         world = await self._process.turn(0.9)

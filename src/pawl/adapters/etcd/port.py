@@ -17,7 +17,7 @@ from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts import compaction
 from pawl.model.settings.machines import HostConfig
 from pawl.model.version import Version
-from pawl.ports.etcd import Hash, Snapshot
+from pawl.ports.etcd import Hash, MemberRevision, Snapshot
 
 SNAPSHOT_CHUNK_SECONDS = 30.0
 HASH_SECONDS = 60.0
@@ -39,6 +39,18 @@ class GatewayEtcd:
             if host.name == name:
                 return client_url(host, self._port)
         raise StepFailed(f"{name} is not a host with the role etcd")
+
+    async def revision(self, host: str) -> MemberRevision:
+        url = self._url(host)
+        try:
+            members = (await self._gateway.members(url)).members
+        except Unreachable:  # the member list needs quorum, the status does not
+            members = ()
+        header = (await self._gateway.status(url)).header
+        peer_urls = next((m.peer_urls for m in members if m.id == header.member_id), ())
+        return MemberRevision(
+            revision=header.revision, member_id=header.member_id, peer_urls=peer_urls
+        )
 
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
         """Ask the leader to hand over to another member.

@@ -26,9 +26,11 @@ LIST = (
 """Any pod may have a container of that name, and `sudo` may not find crictl (adapters/hosts)."""
 STOP = LIST + (
     'ids=$(list "$3"); mkdir -p "$2"; test ! -e "$1" || mv -- "$1" "$2/"; '
+    'test -e "$2/$3.yaml" || mv -- "$4/pod.yaml" "$2/$3.yaml"; rm -rf -- "$4"; '
     'while test -n "$ids"; do sleep 1; ids=$(list "$3"); done'
 )
-"""Who cannot be asked has not stopped: etcd would go on writing where its data is moved aside."""
+"""Fails if the container runtime does not answer, because etcd might still be writing. $4 is where
+an interrupted upgrade keeps the manifest of a pod that it has stopped."""
 CHOOSE = (
     'file="$2/$3.yaml"; test -e "$file" || file=$1; new="${file%/*}/.$3.pawl"; '
     'cp -p -- "$file" "$new"; '
@@ -51,7 +53,7 @@ def command(
     given = ["sh", manifest, ASIDE, component]
     match do:
         case "stop":
-            return ["sh", "-ec", STOP, *given]
+            return ["sh", "-ec", STOP, *given, f"{layout.epoch}.stopped/{component}"]
         case "start":
             return ["sh", "-ec", START, *given]
         case "choose":

@@ -1,23 +1,27 @@
-"""The last way back: a snapshot of etcd put back, as commands for a person.
+"""The procedure that restores an etcd snapshot on every member.
 
-pawl does not do it by itself. All members and API servers are down together meanwhile, which its
-invariants forbid, and everything written since is lost: whoever decides that should see each
-command.
+`pawl etcd restore` runs these commands, and `pawl rollback` prints them as a script:
 
-    lay       the snapshot is restored beside the data of each member, while all still runs
-    stop      no API server may write, and no member run
-    put       the data of now is moved aside, never deleted, and the restored data takes its place
-    choose    the binaries of that time
-    start     all members together, then the control plane; whoever has caches starts anew
+    lay       restore the snapshot next to each member's data, while the cluster still runs
+    stop      stop the API servers, then etcd
+    put       move the current data aside and the restored data into its place
+    choose    for a rollback, select the binaries that ran when the snapshot was taken
+    start     start etcd
+    verify    check that every member serves the restored data
+    start     start the control plane, and restart the components that cache API objects
 
-Each order finds its work done when it is given again, so a script that broke off is run again.
+Every command is safe to repeat, so an interrupted restore continues when it is run again.
+Reference: https://etcd.io/docs/v3.6/op-guide/recovery/
 """
 
 from __future__ import annotations
 
+import hashlib
+import posixpath
 import shlex
 import time
 from collections.abc import Iterator, Sequence
+from importlib import resources
 from typing import Literal
 
 import msgspec
@@ -26,38 +30,79 @@ from pawl.model.actions import AddControlPlane, SwapApiServer
 from pawl.model.backup import Kept
 from pawl.model.errors import Refused
 from pawl.model.facts import marks
-from pawl.model.facts.cluster import ClusterState, EtcdMember
+from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 from pawl.model.settings import openssh
 from pawl.model.settings.config import Config
-from pawl.model.version import Minor
+from pawl.model.version import Minor, Version
 from pawl.planning.api_stops import API_SERVER
 from pawl.planning.ways_back import pods
 from pawl.planning.ways_back.steps import Restored
 
-HAS_ETCDUTL = Minor(3, 5)
-"""Before it, `etcdctl` restores (etcd's CHANGELOG-3.5)."""
-BUMP = "1000000000"
-"""Revisions go on so much higher, and all before count as compacted: a client that has seen the
-future does not mistake the past for it (etcd-io/etcd#16029; the figure is that of etcd's own
-recovery guide, enough for a week of 1,500 writes a second)."""
-PUT = (
-    'test -e "$2" || mv -T -- "$1/member" "$2"; '
-    'test -e "$1/member" || mv -T -- "$3/member" "$1/member"'
+MEMBER_SCRIPT = resources.files("pawl.planning.ways_back").joinpath("restore.sh").read_text()
+BUMP = 1_000_000_000
+"""Added to the restored revision so that clients discard their caches (etcd-io/etcd#16029). The
+number is from etcd's recovery guide: a week of 1,500 writes per second."""
+BUMP_SINCE = {Minor(3, 4): Version.parse("3.4.28"), Minor(3, 5): Version.parse("3.5.10")}
+"""The first releases with `--bump-revision` (etcd's CHANGELOG-3.4 and CHANGELOG-3.5)."""
+UPLOAD = (
+    'umask 077; mkdir -p -- "${1%/*}" && dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"'
 )
-"""Move the data of $1 to $2 and what was restored in $3 to $1; done already, it does nothing."""
-
+"""Flushes each block, because one large flush would stall a member on the same disk."""
 PLACE = 'cp -- "$1" "$2.pawl"; chmod 0755 "$2.pawl"; mv -f -- "$2.pawl" "$2"'
-"""Put the program $1 in the place of the plain file $2, which may run."""
+"""Replaces the binary $2, which may be running, with $1."""
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
-    """One thing to do on one host, in the order of the list."""
+    """One step of the procedure on one host."""
 
     host: str
-    do: Literal["lay", "stop", "put", "choose", "start"]
+    do: Literal["lay", "stop", "put", "choose", "start", "verify"]
     component: str = "etcd"
     version: str = ""
+
+
+class Member(msgspec.Struct, frozen=True, kw_only=True):
+    """A member to restore. Paths are host paths; `wal_dir` is empty if it is in `member_dir`."""
+
+    host: str
+    name: str
+    peer_urls: tuple[str, ...]
+    member_dir: str
+    wal_dir: str = ""
+
+
+class Restore(msgspec.Struct, frozen=True, kw_only=True):
+    """The parameters of one restore, which must not change when it is resumed.
+
+    Attributes:
+        sha256: The checksum of the snapshot.
+        at: The Unix time that identifies this restore.
+        bump: The number to add to the snapshot's revision.
+        members: The members of the restored cluster.
+    """
+
+    sha256: str
+    at: float
+    bump: int
+    members: tuple[Member, ...]
+
+    @property
+    def stamp(self) -> str:
+        """Return `at` as it appears in directory names."""
+        return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.at))
+
+    @property
+    def token(self) -> str:
+        """Return the cluster token, from which etcd derives the restored members' IDs."""
+        return f"pawl-{self.stamp}"
+
+
+class Command(msgspec.Struct, frozen=True, kw_only=True):
+    """A command to run as root on a host. Its input is the snapshot, `MEMBER_SCRIPT` or empty."""
+
+    argv: Sequence[str]
+    stdin: Literal["snapshot", "script", ""] = ""
 
 
 def restored(plan: Plan, state: ClusterState, made: Kept) -> Restored:
@@ -81,11 +126,80 @@ def _host(action: SwapApiServer | AddControlPlane) -> str:
     return action.host if isinstance(action, SwapApiServer) else action.machine
 
 
-def orders(state: ClusterState, versions: Restored) -> tuple[Order, ...]:
-    """Return what is to be done, in this order. Raises `Refused` where it cannot be told."""
-    members = sorted(m.host for m in state.members)
+def bump_for(version: str, current_revision: int = 0) -> int:
+    """Return how far to raise the restored revision; 0 if this etcd release cannot raise it.
+
+    The current revision is included because an earlier restore may already have raised it.
+    """
+    release = Version.parse(version)
+    return BUMP + current_revision if release >= BUMP_SINCE.get(release.minor_line, release) else 0
+
+
+def member_id(peer_urls: Sequence[str], token: str) -> int:
+    """Return the ID that a restore with this token gives to the member with these peer URLs.
+
+    Source: etcd, server/etcdserver/api/membership/member.go, `computeMemberID`.
+    """
+    digest = hashlib.sha1("".join([*sorted(peer_urls), token]).encode(), usedforsecurity=False)
+    return int.from_bytes(digest.digest()[:8])
+
+
+def members_of(state: ClusterState, config: Config) -> tuple[Member, ...]:
+    """Return the members to restore, from etcd's member list or, without quorum, their settings.
+
+    Raises:
+        Refused: A member's host, identity or storage is unknown or unsupported.
+    """
+    if unknown := [m.name for m in state.members if state.host(m.host) is None]:
+        raise Refused([f"etcd member {name} runs on no host in pawl.yaml." for name in unknown])
+    hosts = {m.host for m in state.members} | {h.name for h in state.hosts if "etcd" in h.roles}
+    return tuple(_member(host, state, config) for host in sorted(hosts))
+
+
+def _member(host: str, state: ClusterState, config: Config) -> Member:
+    installed, listed = state.installed(host, "etcd"), state.member(host)
+    settings = installed.etcd_settings
+    member_dir, wal_dir = settings.member_dir, settings.wal_dir
+    if not member_dir and not settings.error and not (installed.pod and installed.settings):
+        member_dir = f"{settings.value('--data-dir') or config.etcd.data_dir}/member"
+        wal_dir = wal_dir or settings.value("--wal-dir") or f"{member_dir}/wal"
+    name = listed.name if listed else settings.value("--name") or "default"
+    advertised = settings.value("--initial-advertise-peer-urls").split(",")
+    peer_urls = listed.peer_urls if listed else tuple(filter(None, advertised))
+    separate = wal_dir != f"{member_dir}/wal"
+    problem = None
+    if not member_dir.startswith("/") or not wal_dir.startswith("/"):
+        problem = settings.error or "its data is not in a known directory of the host"
+    elif settings.snap_dir not in ("", f"{member_dir}/snap"):
+        problem = f"its database is mounted separately, from {settings.snap_dir}"
+    elif separate and posixpath.commonpath([member_dir, wal_dir]) in (member_dir, wal_dir):
+        problem = f"its WAL directory {wal_dir} overlaps {member_dir}"
+    elif not peer_urls:
+        problem = "its peer URLs are unknown; set --initial-advertise-peer-urls"
+    if problem:
+        raise Refused([f"pawl cannot restore etcd on {host}: {problem}."])
+    return Member(
+        host=host,
+        name=name,
+        peer_urls=peer_urls,
+        member_dir=member_dir,
+        wal_dir=wal_dir if separate else "",
+    )
+
+
+def orders(
+    state: ClusterState, versions: Restored, members: Sequence[str] = ()
+) -> tuple[Order, ...]:
+    """Return the steps of a restore.
+
+    Args:
+        state: The cluster. Its API may be down.
+        versions: The binaries to select, by component and host. Empty to keep the current ones.
+        members: The hosts of the etcd members; by default those in etcd's member list.
+    """
+    members = members or sorted(m.host for m in state.members)
     servers = sorted(a.host for a in state.api_servers)
-    etcd = versions["etcd", members[0]]
+    etcd = versions.get(("etcd", members[0]), "")
     found = [Order(host=h, do="lay", version=etcd) for h in members]
     found += [Order(host=h, do="stop", component=API_SERVER) for h in servers]
     found += [Order(host=h, do="stop") for h in members]
@@ -95,124 +209,124 @@ def orders(state: ClusterState, versions: Restored) -> tuple[Order, ...]:
         for (component, host), version in versions.items()
     ]
     found += [Order(host=h, do="start") for h in members]
+    found += [Order(host=members[0], do="verify")]
     found += [Order(host=h, do="start", component=API_SERVER) for h in servers]
     found += [Order(host=c.host, do="start", component=c.component) for c in state.controllers]
-    for node in state.nodes:
-        parts = ("kubelet", "kube-proxy") if node.kube_proxy else ("kubelet",)
-        found += [Order(host=node.host or node.name, do="start", component=c) for c in parts]
+    nodes = {n.host or n.name: bool(n.kube_proxy) for n in state.nodes} or {
+        h.name: h.of("kube-proxy").up for h in state.hosts if h.of("kubelet").up
+    }
+    for host, has_proxy in nodes.items():
+        parts = ("kubelet", "kube-proxy") if has_proxy else ("kubelet",)
+        found += [Order(host=host, do="start", component=c) for c in parts]
     return tuple(found)
 
 
-TITLES = {
-    "lay": "The snapshot is restored beside the data of each member. Nothing stops yet.",
-    "stop": "The API goes away, then etcd.",
-    "put": "The data of now is moved aside, and what was restored takes its place.",
-    "choose": "The binaries of then.",
-    "start": "etcd, the control plane, and whoever has caches of what never was.",
-}
+def describe(order: Order) -> str:
+    """Return a progress message for a step."""
+    return {
+        "lay": f"Restoring the snapshot next to the current data on {order.host}",
+        "stop": f"Stopping {order.component} on {order.host}",
+        "put": f"Moving the current data aside and activating the restored data on {order.host}",
+        "choose": f"Selecting {order.component} {order.version} on {order.host}",
+        "start": f"Starting {order.component} on {order.host}",
+        "verify": "Verifying the restored revision on every member",
+    }[order.do]
 
 
-def script(state: ClusterState, config: Config, made: Kept, versions: Restored) -> str:
-    """Return the orders as a shell script for this machine, with the real names and paths."""
-    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(made.at))
-    file = made.backup.path
-    whose = " ".join(f"{made.run} made at {stamp} (step {made.backup.step})".split())
+def commands(order: Order, restore: Restore, config: Config, tools: str = "") -> Iterator[Command]:
+    """Yield the commands of a step. "verify" has none, because it runs on the workstation.
+
+    `tools` is the host's directory with etcdutl; by default that of the staged `order.version`.
+    """
+    layout = config.layout
+    root = f"{layout.root}/{order.component}"
+    match order.do:
+        case "stop" | "choose" | "start" if layout.is_pod(order.component):
+            yield Command(argv=pods.command(order.do, order.component, order.version, layout))
+        case "stop":
+            yield Command(argv=["systemctl", "stop", layout.unit_of(order.component)])
+        case "start":
+            unit = layout.unit_of(order.component)
+            # A unit that crashed in a loop has reached its start limit.
+            yield Command(argv=["sh", "-c", 'systemctl reset-failed "$1" || :', "sh", unit])
+            yield Command(argv=["systemctl", "--no-block", "restart", unit])
+        case "choose" if file := layout.program_of(order.component):
+            binary = f"{root}/{order.version}/{order.component}"
+            yield Command(argv=["sh", "-ec", PLACE, "sh", binary, file])
+        case "choose":
+            yield Command(argv=["ln", "-sfn", order.version, f"{root}/current"])
+        case "lay" | "put":
+            member = next(m for m in restore.members if m.host == order.host)
+            place = [restore.stamp, member.member_dir, member.wal_dir]
+            if order.do == "put":
+                yield Command(argv=["sh", "-s", "--", "activate", *place], stdin="script")
+                return
+            upload = f"{member.member_dir.rpartition('/')[0]}/pawl-{restore.stamp}.db"
+            yield Command(argv=["sh", "-c", UPLOAD, "sh", upload], stdin="snapshot")
+            source = [tools or f"{root}/{order.version}", restore.sha256]
+            argv = ["sh", "-s", "--", "restore", *place, *source, *_identity(member, restore)]
+            yield Command(argv=argv, stdin="script")
+
+
+def _identity(member: Member, restore: Restore) -> list[str]:
+    """Return the flags of `etcdutl snapshot restore` for one member of the restored cluster."""
+    cluster = ",".join(f"{m.name}={url}" for m in restore.members for url in m.peer_urls)
+    return [
+        f"--name={member.name}",
+        f"--initial-cluster={cluster}",
+        f"--initial-cluster-token={restore.token}",
+        f"--initial-advertise-peer-urls={','.join(member.peer_urls)}",
+        *([f"--bump-revision={restore.bump}", "--mark-compacted"] if restore.bump else []),
+    ]
+
+
+def script(
+    state: ClusterState,
+    config: Config,
+    made: Kept,
+    versions: Restored,
+    verifier: Sequence[str] = ("pawl", "etcd", "verify"),
+) -> str:
+    """Return the restore as a shell script for the workstation.
+
+    `verifier` is the command line of `pawl etcd verify` for this cluster.
+    """
+    backup = made.backup
+    restore = Restore(
+        sha256=backup.sha256,
+        at=made.at,
+        bump=bump_for(backup.etcd),
+        members=members_of(state, config),
+    )
+    origin = " ".join(f"run {made.run} took at {restore.stamp} (step {backup.step})".split())
     lines = [
         "#!/bin/sh",
-        f"# Puts back the snapshot that {whose}.",
-        "# All that was written since is lost, and the API is away for some minutes.",
-        "# Read it, see to it that nobody else works on the cluster, then run it as a file. If it",
-        "# breaks off, fix the cause and run the same file again: what is done stays done.",
+        f"# Restores the etcd snapshot that {origin}.",
+        "# All later writes are lost, and the API is down for some minutes.",
+        "# Review this file, make sure that nobody else is changing the cluster, then run it.",
+        "# If it fails, fix the cause and run the same file again to continue.",
         "set -eu",
         f'on() {{ {shlex.join(openssh.command(config.ssh))} "$@"; }}',
-        f"echo {shlex.quote(f'{made.backup.sha256}  {file}')} | sha256sum --check --quiet",
+        f"member_script() {{ cat <<'END_OF_SCRIPT'\n{MEMBER_SCRIPT}END_OF_SCRIPT\n}}",
+        f"echo {shlex.quote(f'{backup.sha256}  {backup.path}')} | sha256sum --check --quiet",
     ]
-    title = ""
-    for order in orders(state, versions):
-        if order.do != title:
-            title = order.do
-            lines += ["", f"# {TITLES[title]}"]
+    sudo = [] if config.ssh.user == "root" else ["sudo", "-n", "--"]
+    for order in orders(state, versions, [m.host for m in restore.members]):
         host = state.host(order.host)
         if host is None:
-            raise Refused([f"host {order.host} is not known: bring it back first."])
-        where = f"{config.ssh.user}@{host.address}"
-        for argv in _commands(order, state, config, stamp):
-            sudo = [] if config.ssh.user == "root" else ["sudo", "-n", "--"]
-            given = f" <{shlex.quote(file)}" if "/dev/stdin" in argv else " </dev/null"
-            lines.append(shlex.join(["on", where, shlex.join([*sudo, *argv])]) + given)
-    return "\n".join(
-        [*lines, "", "echo 'It is put back. Look at the cluster, then make a new plan.'", ""]
-    )
-
-
-def _commands(
-    order: Order, state: ClusterState, config: Config, stamp: str
-) -> Iterator[Sequence[str]]:
-    """Yield the commands of an order, each as its argument list."""
-    if state.installed(order.host, order.component).pod and order.do in ("stop", "choose", "start"):
-        yield pods.command(order.do, order.component, order.version, config.layout)
-        return
-    unit = config.layout.unit_of(order.component)
-    root = f"{config.layout.root}/{order.component}"
-    match order.do:
-        case "stop":
-            yield ["systemctl", "stop", unit]
-        case "start":
-            yield ["systemctl", "--no-block", "restart", unit]
-        case "choose" if file := config.layout.program_of(order.component):
-            yield ["sh", "-ec", PLACE, "sh", f"{root}/{order.version}/{order.component}", file]
-        case "choose":
-            yield ["ln", "-sfn", order.version, f"{root}/current"]
-        case "lay" | "put":
-            data = _data(order.host, state, config)
-            laid, snapshot = f"{data}/pawl-restored-{stamp}", f"{data}/pawl-{stamp}.db"
-            if order.do == "put":
-                yield ["sh", "-c", PUT, "sh", data, f"{data}/before-{stamp}", laid]
-                yield ["rm", "-rf", laid, snapshot]
-                return
-            yield ["install", "-m", "0600", "/dev/stdin", snapshot]
-            yield ["rm", "-rf", laid]
-            yield [*_restore(root, order.version), snapshot, "--data-dir", laid, *_as(order, state)]
-            yield ["chown", "-R", f"--reference={data}", laid]
-
-
-def _restore(root: str, version: str) -> list[str]:
-    tool = f"{root}/{version}/"
-    old = ["env", "ETCDCTL_API=3", f"{tool}etcdctl"]
-    return [
-        *([f"{tool}etcdutl"] if Minor.parse(version) >= HAS_ETCDUTL else old),
-        "snapshot",
-        "restore",
-    ]
-
-
-def _data(host: str, state: ClusterState, config: Config) -> str:
-    """Return the member's data directory. Raises `Refused` where its log lies elsewhere."""
-    in_use = state.installed(host, "etcd").etcd_settings
-    if in_use.value("--wal-dir"):
-        raise Refused(
-            [
-                f"etcd on {host} keeps its log in a directory of its own (--wal-dir): put the "
-                "snapshot back by hand, as docs/safety.md has it, with --wal-dir for each member."
-            ]
-        )
-    return in_use.data_dir or in_use.value("--data-dir") or config.etcd.data_dir
-
-
-def _as(order: Order, state: ClusterState) -> list[str]:
-    """Return the flags by which a member is restored as itself, among all members."""
-    me = next(m for m in state.members if m.host == order.host)
-    everybody = ",".join(f"{m.name}={u}" for m in state.members for u in _peers(m))
-    return [
-        f"--name={me.name}",
-        f"--initial-cluster={everybody}",
-        f"--initial-advertise-peer-urls={','.join(_peers(me))}",
-        f"--bump-revision={BUMP}",
-        "--mark-compacted",
-    ]
-
-
-def _peers(member: EtcdMember) -> tuple[str, ...]:
-    if not member.peer_urls:
-        raise Refused([f"the peer URLs of etcd member {member.name} are not known."])
-    return member.peer_urls
+            raise Refused([f"host {order.host} is not in pawl.yaml; add it under `hosts`."])
+        lines += ["", shlex.join(["echo", describe(order)])]
+        if order.do == "verify":
+            expected = [f"--revision={backup.revision + restore.bump}", f"--token={restore.token}"]
+            lines.append(shlex.join([*verifier, *expected]))
+        for command in commands(order, restore, config):
+            remote = shlex.join([*sudo, *command.argv])
+            line = shlex.join(["on", f"{config.ssh.user}@{host.address}", remote])
+            if command.stdin == "script":
+                lines.append(f"member_script | {line}")
+            else:
+                lines.append(
+                    f"{line} <{shlex.quote(backup.path if command.stdin else '/dev/null')}"
+                )
+    done = "The snapshot is restored and verified. Check `pawl status`, then make a new plan."
+    return "\n".join([*lines, "", shlex.join(["echo", done]), ""])

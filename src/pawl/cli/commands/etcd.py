@@ -1,0 +1,155 @@
+"""`pawl etcd`: save and restore etcd snapshots."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+from cyclopts import App, Parameter
+
+from pawl.app import etcd_restore, wiring
+from pawl.app.etcd_restore import Prepared, RestoreResult
+from pawl.cli import exit_codes
+from pawl.cli.options import OUTPUT, ConfigFile, Live
+from pawl.model.errors import Refused
+
+app = App(name="etcd", help="Save an etcd snapshot, or restore one on every member.")
+Format = Annotated[Live, OUTPUT]
+
+
+@app.command
+async def snapshot(
+    *, directory: Path | None = None, output: Format = "table", config: ConfigFile = None
+) -> int:
+    """Save a snapshot of etcd on this machine, and verify its checksum.
+
+    The file contains every Secret of the cluster, so only you can read it. pawl never deletes it.
+
+    For example:
+
+        pawl etcd snapshot
+        pawl etcd snapshot --directory /srv/backups -o json
+
+    Parameters
+    ----------
+    directory
+        Where to save it; by default `backup.directory` of pawl.yaml.
+    """
+    async with wiring.open_session(config) as session:
+        saved = await etcd_restore.save(session, directory, _report)
+    if output == "json":
+        print(json.dumps(msgspec.to_builtins(saved, enc_hook=str)))
+    else:
+        print(f"Saved {saved.path}")
+        print(f"Revision {saved.revision}, {saved.size} bytes, SHA-256 {saved.sha256}")
+    return exit_codes.DONE
+
+
+@app.command
+def restore(
+    file: Path,
+    /,
+    *,
+    yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
+    output: Format = "table",
+    config: ConfigFile = None,
+) -> int:
+    """Restore a snapshot on every etcd member. All writes since the snapshot are lost.
+
+    The API is down during the restore. pawl verifies the restored revision on every member before
+    it starts the API servers, and keeps the previous data on each host. It also works while etcd
+    or the API is down. If it is interrupted, run the same command again.
+
+    It does not change any version. To undo an upgrade, use `pawl rollback`.
+
+    Exit codes: 0 restored, 1 restored with warnings, 2 refused, 4 failed.
+
+    For example:
+
+        pawl etcd restore backups/shop-manual-etcd-2-4711.db
+        pawl etcd restore snapshot.db --yes -o json
+
+    Parameters
+    ----------
+    file
+        A snapshot from `pawl etcd snapshot`, from a run, or from `etcdctl snapshot save`.
+    yes
+        Do not prompt for confirmation.
+    """
+
+    async def preview() -> Prepared:
+        async with wiring.open_session(config) as session:
+            return await etcd_restore.prepare(session, file, _report)
+
+    async def execute() -> RestoreResult:
+        async with wiring.open_session(config) as session:
+            prepared = await etcd_restore.prepare(session, file, _report)
+            if yes:
+                _summarize(prepared)
+            return await etcd_restore.run(session, prepared, _report)
+
+    if not yes:  # the prompt runs outside the event loop, which would swallow Ctrl-C
+        _confirm(asyncio.run(preview()))
+    result = asyncio.run(execute())
+    if output == "json":
+        print(json.dumps(msgspec.to_builtins(result)))
+    else:
+        print(f"Restored and verified the snapshot of revision {result.snapshot_revision}.")
+        for host, directory in result.previous_data.items():
+            print(f"  {host}: now at revision {result.revisions[host]}; previous data: {directory}")
+        for warning in result.warnings:
+            print(f"Warning: {warning}")
+    return exit_codes.FINDINGS if result.warnings else exit_codes.DONE
+
+
+@app.command
+async def verify(
+    *, revision: int, token: str = "", output: Format = "table", config: ConfigFile = None
+) -> int:
+    """Wait until every etcd member serves a restored revision.
+
+    `pawl etcd restore` and the script that `pawl rollback` prints both run this check.
+
+    For example:
+
+        pawl etcd verify --revision 1000004711
+
+    Parameters
+    ----------
+    revision
+        The lowest acceptable revision: that of the snapshot plus any `--bump-revision`.
+    token
+        The `--initial-cluster-token` of the restore, to verify the member IDs as well.
+    """
+    async with wiring.open_session(config) as session:
+        revisions = await etcd_restore.verify(session, revision, token, _report)
+    if output == "json":
+        print(json.dumps({"revisions": revisions}))
+    else:
+        for host, current in revisions.items():
+            print(f"{host}: verified at revision {current}")
+    return exit_codes.DONE
+
+
+def _summarize(prepared: Prepared) -> None:
+    if prepared.resumed:
+        _report(f"Resuming the restore that started at {prepared.restore.stamp}.")
+    _report(f"Restoring {prepared.file} replaces the data of cluster {prepared.state.cluster}:")
+    for member in prepared.restore.members:
+        _report(f"  {member.host}: {member.member_dir} {member.wal_dir}".rstrip())
+    _report("All writes since the snapshot are lost, and the API is down during the restore.")
+
+
+def _confirm(prepared: Prepared) -> None:
+    _summarize(prepared)
+    print("Type the name of the cluster to continue: ", end="", file=sys.stderr, flush=True)
+    if sys.stdin.readline().strip() != prepared.state.cluster:
+        raise Refused(["The restore was not confirmed. To skip the prompt, pass --yes."])
+
+
+def _report(message: str) -> None:
+    print(message, file=sys.stderr, flush=True)

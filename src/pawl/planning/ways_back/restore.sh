@@ -1,0 +1,80 @@
+# Restores an etcd snapshot on one member. Both verbs are safe to repeat, and neither deletes data.
+#
+# usage: sh -s -- restore STAMP MEMBER_DIR WAL_DIR TOOL_DIR SHA256 FLAG...
+#        sh -s -- activate STAMP MEMBER_DIR WAL_DIR
+#
+# restore   Restores the uploaded snapshot next to the member's data, while etcd may still run.
+#           Prints the status of the snapshot as JSON.
+# activate  Moves the current data aside and the restored data into its place. etcd must be stopped.
+#
+# STAMP identifies the restore. WAL_DIR is "" if the write-ahead log is in MEMBER_DIR.
+set -eu
+umask 077
+verb=$1 stamp=$2 member=$3 wal=$4
+shift 4
+snapshot=${member%/*}/pawl-$stamp.db
+# Renames only work within one file system, so all directories are siblings of the real ones.
+[ ! -L "$member" ] || member=$(readlink -f -- "$member")
+[ ! -L "$wal" ] || wal=$(readlink -f -- "$wal")
+staged=${member%/*}/pawl-restored-$stamp kept=${member%/*}/before-$stamp
+staged_wal=$wal.restored-$stamp kept_wal=$wal.before-$stamp
+
+fail() { echo "$*" >&2; exit 1; }
+
+snapshot_tool() {
+	if [ -x "$tools/etcdutl" ]; then
+		"$tools/etcdutl" snapshot "$@" </dev/null
+	else # etcd 3.4 has no etcdutl
+		ETCDCTL_API=3 "$tools/etcdctl" snapshot "$@" </dev/null
+	fi
+}
+
+copy_owner() { # CURRENT RESTORED
+	reference=$1
+	[ -e "$reference" ] || reference=${1%/*}
+	chown -R --reference="$reference" -- "$2"
+}
+
+restore() {
+	tools=$1
+	[ "$(sha256sum <"$snapshot" | cut -d' ' -f1)" = "$2" ] || fail "$snapshot has the wrong checksum"
+	shift 2
+	for directory in "$member" "$wal"; do
+		! mountpoint -q -- "$directory" 2>/dev/null || fail "$directory is a mount point and cannot be moved aside"
+	done
+	if [ ! -e "$kept" ]; then # otherwise this restore is already being activated
+		rm -rf -- "$staged"
+		[ -z "$wal" ] || { rm -rf -- "$staged_wal" && set -- "$@" "--wal-dir=$staged_wal"; }
+		snapshot_tool restore "$snapshot" "--data-dir=$staged" "$@" >&2
+		copy_owner "$member" "$staged"
+		[ -z "$wal" ] || copy_owner "$wal" "$staged_wal"
+		sync
+	fi
+	snapshot_tool status "$snapshot" --write-out=json
+}
+
+swap() { # CURRENT RESTORED KEPT
+	[ -e "$2" ] || [ -e "$3" ] || fail "$2 does not exist"
+	[ -e "$2" ] || return 0
+	if [ ! -e "$1" ]; then # the member has lost its data, or an earlier attempt has moved it
+		mkdir -p -- "$3"
+	elif [ ! -e "$3" ]; then
+		mv -T -- "$1" "$3"
+	else # etcd started after an interrupted attempt and created new data
+		mv -T -- "$1" "$3.$$"
+	fi
+	mv -T -- "$2" "$1"
+}
+
+activate() {
+	swap "$member" "$staged/member" "$kept"
+	[ -z "$wal" ] || swap "$wal" "$staged_wal" "$kept_wal"
+	rm -rf -- "$staged" "$snapshot"
+	sync
+}
+
+case $verb in
+restore) restore "$@" ;;
+activate) activate ;;
+*) fail "unknown verb $verb" ;;
+esac
