@@ -174,6 +174,19 @@ async def test_a_server_that_somebody_sets_ready_meanwhile_is_not_taken_for_remo
     assert ("cp-2" not in rig.file.read_text()) == gone
 
 
+async def test_edit_that_haproxy_rejects_changes_nothing(rig: Rig) -> None:
+    text = f"{rig.file.read_text()}    use-server cp-2 if TRUE\n"
+    rig.file.write_text(text)
+    assert "refers to one of its servers" in str((await rig.balancer.members())[0].rewrite_blocker)
+    with pytest.raises(StepFailed, match="Cannot add server cp-3"):
+        await rig.balancer.add("cp-3", "127.0.0.2", 1)
+    with pytest.raises(StepFailed, match="`haproxy -c` rejects the edit"):
+        await rig.balancer.remove("cp-2", 1)
+    assert [m.name for m in await rig.balancer.members()] == ["cp-1", "cp-2"]
+    assert rig.file.read_text() == text
+    assert not list(rig.directory.glob(".pawl-*"))
+
+
 async def test_an_unknown_server_and_an_odd_name(rig: Rig) -> None:
     with pytest.raises(StepFailed, match="No such server"):
         await rig.balancer.drain("cp-9", 1)

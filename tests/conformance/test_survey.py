@@ -41,6 +41,9 @@ global
 listen stats
 	stats auth admin:secret
 backend apiservers
+	option httpchk GET /healthz HTTP/1.1 Authorization:secret
+	http-check send meth GET uri /readyz?secret hdr Authorization secret
+	default-server inter 1s
 	server cp-1 10.0.0.11:6443 check
 """
 
@@ -123,6 +126,7 @@ async def test_units_static_pods_and_haproxy_are_seen(server: SshConfig, tmp_pat
     assert seen.of("kube-apiserver") is None  # a workload's, or it would have a manifest
     assert "server cp-1 10.0.0.11:6443" in seen.balancer
     assert "secret" not in seen.balancer
+    assert "option httpchk GET /healthz\nhttp-check send uri /readyz\n\tdefault-" in seen.balancer
 
 
 async def test_only_processes_that_systemd_started_are_components(

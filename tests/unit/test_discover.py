@@ -34,6 +34,7 @@ backend web
 backend apiservers
 	server cp-1 10.0.0.11:6443 check
 """
+TCP_CHECK = {"health_check": "tcp", "detection_time": 6}
 
 
 def pod(component: str, *flags: str) -> ProgramSeen:
@@ -505,9 +506,9 @@ def test_an_address_that_pawl_can_move(mover: str) -> None:
     for each in (as_unit, as_pod):  # HAProxy there sends users to any API server
         data, notes = written(each)
         own = {"kind": "health", "address": "10.0.0.10", "mover": mover}
-        assert data["load_balancer"] == own
-        assert "must ask /readyz" in notes[0]
-        assert "load_balancer.detection_time" in notes[1]
+        assert data["load_balancer"] == own | (TCP_CHECK if each is as_unit else {})
+        assert "/readyz" in notes[1]
+        assert ("load_balancer.detection_time" in notes[1]) is (each is as_pod)
 
 
 def test_a_balancer_on_each_control_plane_behind_an_address_that_nobody_is_seen_to_move() -> None:
@@ -530,8 +531,17 @@ def test_a_balancer_on_each_control_plane_behind_an_address_that_nobody_is_seen_
 def test_a_haproxy_that_cannot_be_driven_says_why(change: dict[str, Any], said: str) -> None:
     lb = replace(BALANCER["10.0.0.10"], **change)
     data, notes = written(cluster(STACKED, {"10.0.0.10": lb}))
-    assert data["load_balancer"] == {"kind": "health"}
+    has_backend = "control plane" not in said
+    assert data["load_balancer"] == {"kind": "health"} | (TCP_CHECK if has_backend else {})
     assert said in notes[0]
+
+
+def test_init_records_a_health_check_that_misses_the_shutdown_delay() -> None:
+    text = f"{HAPROXY}\toption httpchk GET /healthz\n"
+    lb = replace(BALANCER["10.0.0.10"], balancer=text, socat=False)
+    data, notes = written(cluster(STACKED, {"10.0.0.10": lb}))
+    assert data["load_balancer"] == {"kind": "health", **TCP_CHECK, "health_check": "/healthz"}
+    assert "checks /healthz and reacts within 6 s. It cannot detect" in notes[1]
 
 
 def test_the_backend_of_the_api_among_others_of_the_same_machines() -> None:

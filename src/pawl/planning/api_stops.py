@@ -51,6 +51,8 @@ def with_others(told: str, host: str, state: ClusterState, config: Config) -> st
 
 def _leaves_by_itself(server: Installed, balancer: LoadBalancerConfig) -> str:
     """Return who notices, where the load balancer finds out that a server is not ready."""
+    if balancer.misses_shutdown:
+        return graceful_stop.missed_shutdown_impact(balancer)
     serves = graceful_stop.serves_on(server)
     if serves >= balancer.detection_time:
         return f"none: it leaves the load balancer by its shutdown delay of {serves:g} s"

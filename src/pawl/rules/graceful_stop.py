@@ -33,9 +33,19 @@ ENDING = 5
 
 def needed(balancer: LoadBalancerConfig | None) -> int:
     """Return the seconds for which an API server must serve on."""
-    if balancer is None or balancer.kind != "health":
+    if balancer is None or not balancer.detects_shutdown:
         return DRAINED
     return ceil(balancer.detection_time)
+
+
+def missed_shutdown_impact(balancer: LoadBalancerConfig) -> str:
+    """Return the user impact of a restart behind a load balancer that does not check /readyz."""
+    if balancer.health_check == "none":
+        return "new connections to it may be refused until it is back"
+    return (
+        f"new connections to it may be refused for up to {balancer.detection_time:g} s after it "
+        "exits, and it may get requests before it is ready again"
+    )
 
 
 def delay(server: Installed) -> float:

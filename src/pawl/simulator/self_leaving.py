@@ -40,6 +40,8 @@ class SelfLeaving:
     more; None where pawl drains it, or there is none."""
 
     notices: float | None = None
+    misses_shutdown: bool = False
+    """Whether its health check keeps passing during an API server's shutdown delay."""
     refused: list[tuple[str, float]] = field(default_factory=list)
     """(API server, seconds in which new connections to it were refused), for each time."""
 
@@ -47,12 +49,14 @@ class SelfLeaving:
         """Take up what pawl.yaml says of the balancer."""
         asks = balancer is not None and balancer.kind == "health"
         self.notices = balancer.detection_time if balancer and asks else None
+        self.misses_shutdown = balancer is not None and balancer.misses_shutdown
 
     def stopped(self, world: World, host: str, serves: float) -> None:
         """Note who is refused, now that a server was told to stop and `serves` for a while yet."""
         others = [n for n, h in world.hosts.items() if "kube-apiserver" in h.units and n != host]
         if self.notices is None or not others:
             return
+        serves = 0.0 if self.misses_shutdown else serves
         if serves < self.notices:
             self.refused.append((host, self.notices - serves))
         since = world.now - self.notices

@@ -1,124 +1,291 @@
-"""The server lines of one backend in haproxy.cfg, so that a runtime change survives a restart.
+"""Read one backend of haproxy.cfg, and add or remove its server lines.
 
-Only these lines are read and written; everything else stays as its owner wrote it, comments and
-order included.
+All other lines stay as they are. The syntax is that of HAProxy's configuration manual, sections
+2.2 (quoting), 2.4 (conditional blocks) and 5.2 (server options).
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
+from pawl.model.endpoints import host_and_port
 from pawl.model.errors import StepFailed
 
-_SECTIONS = (
-    "global",
-    "defaults",
-    "frontend",
-    "backend",
-    "listen",
-    "peers",
-    "resolvers",
-    "userlist",
-    "cache",
-    "program",
-    "ring",
-    "mailers",
-    "http-errors",
-    "fcgi-app",
-    "log-forward",
+_SECTIONS = frozenset(
+    """global defaults frontend backend listen peers resolvers userlist cache program ring mailers
+    http-errors fcgi-app log-forward log-profile crt-store traces acme""".split()
 )
-_NAME = re.compile(r"^[A-Za-z0-9._-]+$")
+_SWITCHES = frozenset(
+    """agent-check allow-0rtt backup check check-send-proxy check-ssl check-via-socks4 disabled
+    enabled non-stick send-proxy send-proxy-v2 send-proxy-v2-ssl send-proxy-v2-ssl-cn ssl ssl-reuse
+    stick tfo tls-tickets""".split()
+)
+"""Server options without a value, besides those that begin with "no-" or "force-"."""
+_PER_SERVER = frozenset({"addr", "agent-addr", "cookie", "disabled", "guid", "id", "track"})
+"""Options that are wrong for a new server even if all existing servers have them."""
+_NAME = re.compile(r"[A-Za-z0-9._-]+")
+_WORD = re.compile(r"""(?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|[^\s#])+|#.*""")
+_DURATION = re.compile(r"([0-9]{1,10})(us|ms|s|m|h|d|)")
+_SECONDS = {"us": 1e-6, "ms": 1e-3, "": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86400}
+
+Option = tuple[str, ...]
+"""A server option: its keyword, and its value if it has one."""
+
+
+@dataclass(frozen=True)
+class Statement:
+    """A line without its comment. `index` counts from 0; `conditional` is true inside `.if`."""
+
+    index: int
+    section: tuple[str, ...]
+    words: tuple[str, ...]
+    conditional: bool
+
+
+@dataclass(frozen=True)
+class Server:
+    """A server line, and the options that it inherits from `default-server`."""
+
+    statement: Statement
+    name: str
+    address: str
+    inherited: tuple[Option, ...]
+    own: tuple[Option, ...]
+
+    @property
+    def options(self) -> dict[str, Option]:
+        """Return the effective options by keyword."""
+        return {option[0].removeprefix("no-"): option for option in (*self.inherited, *self.own)}
+
+
+@dataclass(frozen=True)
+class HealthCheck:
+    """How a backend checks its servers.
+
+    Attributes:
+        target: The path that it requests, "tcp" if it only connects, or "none".
+        seconds: The longest time until it detects that a server has gone down or come back.
+    """
+
+    target: str
+    seconds: float
 
 
 def checked(name: str) -> str:
     """Return the name if it can be part of a command; raise StepFailed otherwise."""
-    if not _NAME.match(name):
+    if not _NAME.fullmatch(name):
         raise StepFailed(f"{name!r} cannot be the name of a server in HAProxy")
     return name
 
 
-def _statements(text: str) -> Iterator[tuple[int, list[str], list[str]]]:
-    """(index, first line of its section, words) of each line, comments taken off. A line is a
-    statement: HAProxy knows no continuation."""
-    section: list[str] = []
-    for index, line in enumerate(text.splitlines()):
-        words = line.split("#", 1)[0].split()
+def statements(text: str) -> Iterator[Statement]:
+    """Yield every statement of the file, including section headers."""
+    section: tuple[str, ...] = ()
+    depth = 0
+    for index, line in enumerate(text.split("\n")):
+        words = tuple(word for word in _WORD.findall(line) if not word.startswith("#"))
         if words:
+            depth = max(0, depth + (words[0] == ".if") - (words[0] == ".endif"))
             section = words if words[0] in _SECTIONS else section
-            yield index, section, words
+            yield Statement(index, section, words, depth > 0)
 
 
-def _is(section: list[str], backend: str) -> bool:
-    return section[:2] in (["backend", backend], ["listen", backend])
-
-
-def _lines(text: str, backend: str) -> Iterator[tuple[int, list[str]]]:
-    """(index, words) of each line in the backend."""
-    for index, section, words in _statements(text):
-        if words is not section and _is(section, backend):
-            yield index, words
+def servers(text: str, backend: str) -> list[Server]:
+    """Return the servers of a backend, in the order of the file."""
+    found: list[Server] = []
+    inherited: tuple[Option, ...] = ()
+    for statement in _applying(text, backend):
+        match statement.words:
+            case ["default-server", *words]:
+                inherited += _options(words)
+            case ["server", name, address, *words]:
+                found.append(Server(statement, name, address, inherited, _options(words)))
+    return found
 
 
 def keywords(text: str, backend: str) -> list[str]:
-    """Return the options that a new server of the backend needs.
-
-    They are those of `default-server`, in the backend and in the `defaults` that it goes by (the
-    last before it, or `from NAME`), and of its siblings, because a server added at run time does
-    not inherit `default-server` (HAProxy 2.6, "add server").
-    """
-    named: dict[str, list[str]] = {}
-    last: list[str] = []
-    options: list[str] = []
-    own: list[str] | None = None
-    for _, section, words in _statements(text):
-        defaults, mine = section[:1] == ["defaults"], _is(section, backend)
-        if words is section:
-            _, _, base = " ".join(words).partition(" from ")
-            inherited = [*(named.get(base, []) if base else [] if defaults else last)]
-            if defaults:
-                last = named["".join(words[1:2])] = inherited
-            elif mine:
-                options = inherited
-        elif words[0] == "default-server" and (defaults or mine):
-            (last if defaults else options).extend(words[1:])
-        elif words[0] == "server" and mine and own is None:
-            own = words[3:]
-    return options + (own or [])
+    """Return the options for adding a server at run time, which ignores `default-server`."""
+    siblings = servers(text, backend)
+    defaults = [s.words[1:] for s in _applying(text, backend) if s.words[0] == "default-server"]
+    options = [option for words in defaults for option in _options(words)]
+    if siblings:
+        anchor = _anchor(siblings)
+        options = [*anchor.inherited, *_shared(anchor, siblings)]
+    # "add server" rejects these two, and they do not apply to an IP address.
+    return [word for o in options if o[0] not in ("init-addr", "resolvers") for word in o]
 
 
 def with_server(text: str, backend: str, name: str, address: str) -> str:
-    """`text` with a line for the server after the backend's last one, its siblings' words kept."""
-    raw = text.splitlines()
-    anchor: tuple[int, str, list[str]] | None = None
-    for index, words in _lines(text, backend):
-        if words[0] == "server" and words[1] == name:
-            raw[index] = _line(raw[index], name, address, words[3:])
-            return "\n".join(raw) + "\n"
-        if words[0] == "server":
-            anchor = (index, raw[index], words[3:])
-        elif words[0] == "default-server" and anchor is None:
-            anchor = (index, raw[index], [])
-    if anchor is None:
-        raise StepFailed(
-            f"haproxy.cfg has no server and no default-server in backend {backend}; "
-            "pawl cannot tell how a new one should be checked"
-        )
-    last, sample, own = anchor
-    raw.insert(last + 1, _line(sample, name, address, own))
-    return "\n".join(raw) + "\n"
+    """Return the text with a line for the server, which has the options that all siblings share."""
+    siblings = servers(text, backend)
+    existing = next((s for s in siblings if s.name == name), None)
+    if existing and existing.address == address:
+        return text
+    if existing:
+        after, own = existing.statement, list(existing.own)
+    elif siblings:
+        after, own = _anchor(siblings).statement, _shared(_anchor(siblings), siblings)
+    else:
+        lines = [s for s in _applying(text, backend) if _is_backend(s.section, backend)]
+        if not any(s.words[0] == "default-server" for s in lines):
+            raise StepFailed(
+                f"Backend {backend} in haproxy.cfg has no server and no default-server line, so "
+                "the health check for a new server is unknown."
+            )
+        after, own = [s for s in lines if s.words[0] == "default-server"][-1], []
+    words = ("server", name, address, *(word for option in own for word in option))
+    return _edited(text, after, words, keep=existing is None)
 
 
 def without_server(text: str, backend: str, name: str) -> str:
-    """`text` without the server's line; the same text when there is none."""
-    raw = text.splitlines()
-    for index, words in _lines(text, backend):
-        if words[0] == "server" and words[1] == name:
-            del raw[index]
-            return "\n".join(raw) + "\n"
-    return text
+    """Return the text without the server's line, or unchanged if it has none."""
+    existing = next((s for s in servers(text, backend) if s.name == name), None)
+    return _edited(text, existing.statement, (), keep=False) if existing else text
 
 
-def _line(sample: str, name: str, address: str, own: list[str]) -> str:
-    indent = sample[: len(sample) - len(sample.lstrip())]
-    return indent + " ".join(["server", name, address, *own])
+def rewrite_blocker(text: str, backend: str) -> str | None:
+    """Return why the backend's servers cannot be replaced safely. Tries every rewrite."""
+    siblings = servers(text, backend)
+    for statement in _applying(text, backend):
+        line = f"line {statement.index + 1}"
+        if statement.words[0] == "server" and len(statement.words) < 3:
+            return f"the server on {line} has no address"
+        if statement.words[0] in ("server", "default-server") and statement.conditional:
+            return f"the {statement.words[0]} on {line} is inside an .if block"
+    for server in siblings:
+        if problem := _server_blocker(server, siblings):
+            return f"server {server.name} {problem}"
+    names = {server.name for server in siblings}
+    qualified = {f"{backend}/{name}" for name in names}
+    for statement in statements(text):
+        words, inside = statement.words, _is_backend(statement.section, backend)
+        selected = inside and words[0] == "use-server" and names.intersection(words[1:2])
+        if selected or qualified.intersection(re.split(r"[ ()]", " ".join(words))):
+            return f"line {statement.index + 1} refers to one of its servers by name"
+    try:
+        with_server(text, backend, "pawl-trial", "192.0.2.1:6443")
+        for name in names:
+            without_server(text, backend, name)
+    except StepFailed as error:
+        return str(error).rstrip(".")
+    return None
+
+
+def health_check(text: str, backend: str) -> HealthCheck:
+    """Return how the backend checks its servers. With different timings, the slowest counts."""
+    protocol, path, sent = "tcp", "/", None
+    for statement in _applying(text, backend):
+        match statement.words:
+            case ["option", "httpchk", *arguments]:  # [[METHOD] URI [VERSION]]
+                protocol, path = "http", arguments[:2][-1] if arguments else "/"
+            case ["option", "ssl-hello-chk" | "tcp-check", *_]:  # the last option wins
+                protocol = "tcp"
+            case ["http-check", "send", *arguments] if "uri" in arguments[:-1]:
+                sent = arguments[arguments.index("uri") + 1]
+    options = [server.options for server in servers(text, backend)]
+    if not options or any(each.get("check") != ("check",) for each in options):
+        return HealthCheck("none", 0.0)
+    requested = re.match(r"/[\w./-]{0,100}", (sent or path).strip("\"'"), re.ASCII)
+    target = (requested[0] if requested else "/") if protocol == "http" else "tcp"
+    return HealthCheck(target, max(map(_detection_seconds, options)))
+
+
+def _detection_seconds(options: dict[str, Option]) -> float:
+    def duration(keyword: str, default: float) -> float:
+        match = _DURATION.fullmatch(options.get(keyword, ("",))[-1])
+        return int(match[1]) * _SECONDS[match[2]] if match else default
+
+    def count(keyword: str, default: int) -> int:
+        value = options.get(keyword, ("",))[-1]
+        return int(value) if re.fullmatch(r"[1-9][0-9]{0,5}", value) else default
+
+    interval = duration("inter", 2.0)  # HAProxy's defaults: inter 2s, fall 3, rise 2
+    changing = duration("fastinter", interval)
+    down = interval + (count("fall", 3) - 1) * changing
+    return max(down, duration("downinter", interval) + (count("rise", 2) - 1) * changing)
+
+
+def _server_blocker(server: Server, siblings: Sequence[Server]) -> str | None:
+    for keyword, option in server.options.items():
+        if _is_per_server(option, server):
+            return f"has `{keyword}`, which applies to that server only"
+        if other := next((s for s in siblings if s.options.get(keyword) != option), None):
+            return f"differs from {other.name} in `{keyword}`"
+        if re.search(r"[;$]", " ".join(option)):
+            return f"has a `;` or a variable in `{keyword}`, which the runtime API cannot take"
+    return None
+
+
+def _is_per_server(option: Option, server: Server) -> bool:
+    identity = {server.name, host_and_port(server.address)[0]} - {""}
+    parts = {part for value in option[1:] for part in re.split(r"[()]", value)}
+    return option[0] in _PER_SERVER or bool(identity & parts)
+
+
+def _shared(anchor: Server, siblings: Sequence[Server]) -> list[Option]:
+    """Return the options on the anchor's line that apply to all siblings alike."""
+    return [
+        option
+        for option in anchor.own
+        if not _is_per_server(option, anchor)
+        and all(option in sibling.options.values() for sibling in siblings)
+    ]
+
+
+def _anchor(siblings: Sequence[Server]) -> Server:
+    """Return the server after which a new one is inserted."""
+    return ([s for s in siblings if not s.statement.conditional] or siblings)[-1]
+
+
+def _options(words: Sequence[str]) -> tuple[Option, ...]:
+    found: list[Option] = []
+    remaining = iter(words)
+    for keyword in remaining:
+        switch = keyword in _SWITCHES or keyword.startswith(("no-", "force-"))
+        value = None if switch else next(remaining, None)
+        found.append((keyword,) if value is None else (keyword, value))
+    return tuple(found)
+
+
+def _is_backend(section: Sequence[str], backend: str) -> bool:
+    return tuple(section[:2]) in (("backend", backend), ("listen", backend))
+
+
+def _applying(text: str, backend: str) -> list[Statement]:
+    """Return the backend's statements, preceded by those of the `defaults` that it inherits."""
+    named: dict[str, list[Statement]] = {}
+    last: list[Statement] = []
+    found: list[Statement] = []
+    for statement in statements(text):
+        section = statement.section
+        is_defaults, is_backend = section[:1] == ("defaults",), _is_backend(section, backend)
+        if statement.words[0] in _SECTIONS:
+            base = " ".join(section).partition(" from ")[2]
+            inherited = [*(named.get(base, []) if base else [] if is_defaults else last)]
+            if is_defaults:
+                last = named["".join(section[1:2])] = inherited
+            elif is_backend:
+                found = inherited
+        elif is_defaults or is_backend:
+            (last if is_defaults else found).append(statement)
+    return found
+
+
+def _edited(text: str, at: Statement, words: tuple[str, ...], *, keep: bool) -> str:
+    """Put `words` after the statement (`keep`) or in its place, and verify the parsed result."""
+    lines = text.split("\n")
+    sample = lines[at.index]
+    indent, ending = sample[: len(sample) - len(sample.lstrip())], "\r" * sample.endswith("\r")
+    lines[at.index : at.index + 1] = [sample] * keep + [indent + " ".join(words) + ending] * bool(words)
+    result = "\n".join(lines)
+    expected: list[tuple[tuple[str, ...], tuple[str, ...], bool]] = []
+    for statement in statements(text):
+        if statement != at or keep:
+            expected.append((statement.section, statement.words, statement.conditional))
+        if statement == at and words:
+            expected.append((at.section, words, at.conditional))
+    if [(s.section, s.words, s.conditional) for s in statements(result)] != expected:
+        raise StepFailed(f"Editing line {at.index + 1} of haproxy.cfg would change other settings.")
+    return result

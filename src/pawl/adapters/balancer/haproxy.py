@@ -7,7 +7,9 @@ the guard, which compares the epoch and sends the command under one lock.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Sequence
+from importlib import resources
 
 from msgspec.structs import replace
 
@@ -22,6 +24,9 @@ from pawl.model.settings.machines import HostConfig
 
 DELETE_ATTEMPTS = 20
 DELETE_WAIT_SECONDS = 0.25
+CONFIG_SECONDS = 30.0
+"""How long the result of checking haproxy.cfg is reused; waits poll the members frequently."""
+VALIDATE = resources.files("pawl.adapters.balancer").joinpath("validate.sh").read_text()
 
 
 class HaproxyBalancer:
@@ -42,6 +47,8 @@ class HaproxyBalancer:
         self._timeout = timeout
         self._static: bool | None = None
         """Whether its hash is static; asked once, because HAProxy logs the question."""
+        self._blocker: str | None = None
+        self._blocker_expires = float("-inf")
 
     async def members(self) -> tuple[BalancerMember, ...]:
         backend = self._config.backend
@@ -49,7 +56,16 @@ class HaproxyBalancer:
         members = runtime.parse(text, backend, self._hosts())
         if self._static is None and runtime.algorithm(text) in runtime.HASHES:
             self._static = runtime.STATIC in await self._ask(runtime.refused_command(backend))
-        return tuple(replace(m, fixed=True) for m in members) if self._static else members
+        if time.monotonic() >= self._blocker_expires:
+            try:
+                self._blocker = configfile.rewrite_blocker(await self._config_text(), backend)
+            except StepFailed as error:
+                self._blocker = str(error)
+            self._blocker_expires = time.monotonic() + CONFIG_SECONDS
+        return tuple(
+            replace(m, fixed=m.fixed or bool(self._static), rewrite_blocker=self._blocker)
+            for m in members
+        )
 
     async def given(self, name: str) -> int | None:
         text = await self._ask(runtime.read_commands(self._config.backend))
@@ -72,15 +88,21 @@ class HaproxyBalancer:
                 f"the balancer already has a server {name} at {known[name].address}, "
                 f"not at {address}; remove it first"
             )
+        if name not in known and (problem := configfile.rewrite_blocker(text, self._config.backend)):
+            raise StepFailed(f"Cannot add server {name} to {self._config.config}: {problem}.")
+        after = configfile.with_server(text, self._config.backend, configfile.checked(name), address)
+        await self._validate(text, after)
         if name not in known:
             words = " ".join(configfile.keywords(text, self._config.backend))
             said = await self._order(f"add server {self._server(name)} {address} {words}", epoch)
             if not await self._has(name):
                 raise StepFailed(f"HAProxy does not add {name}: {said}")
-        after = configfile.with_server(text, self._config.backend, name, address)
         await self._write(text, after, epoch)
 
     async def remove(self, name: str, epoch: int) -> None:
+        text = await self._config_text()
+        after = configfile.without_server(text, self._config.backend, name)
+        await self._validate(text, after)
         if await self._has(name):
             for _ in range(DELETE_ATTEMPTS):
                 # Again each time: an agent check or a person may have set it ready since.
@@ -92,8 +114,6 @@ class HaproxyBalancer:
                 await asyncio.sleep(DELETE_WAIT_SECONDS)
             else:
                 raise Temporary(f"HAProxy does not delete {name} yet: {said}", delay=2.0)
-        text = await self._config_text()
-        after = configfile.without_server(text, self._config.backend, name)
         await self._write(text, after, epoch)
 
     async def _has(self, name: str) -> bool:
@@ -151,6 +171,20 @@ class HaproxyBalancer:
                 "correct `load_balancer.config`"
             )
         return text
+
+    async def _validate(self, before: str, after: str) -> None:
+        """Raise `StepFailed` if `haproxy -c` rejects the edited configuration."""
+        if after == before:
+            return
+        host, path = self._config.host, self._config.config
+        argv = ["/bin/sh", "-c", VALIDATE, "sh", path]
+        seconds = self._guard.call_seconds
+        ran = await self._guard.connections.run(host, argv, timeout=seconds, stdin=after)
+        if ran.code != 0:
+            raise StepFailed(
+                f"`haproxy -c` rejects the edit of {path} on {host}, so nothing was changed: "
+                f"{ran.said}"
+            )
 
     async def _write(self, before: str, after: str, epoch: int) -> None:
         if after != before:

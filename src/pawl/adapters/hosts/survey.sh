@@ -46,8 +46,10 @@ for address in $(hostname -I 2>/dev/null); do say address "$address"; done
 ! command -v socat >/dev/null || say socat yes
 ! rpm -q kubelet >/dev/null 2>&1 || say rpm yes
 manifests=/etc/kubernetes/manifests
-# Sections, sockets and servers: no line that may hold a password.
-balancer='/^[[:space:]]*\(global\|defaults\|frontend\|backend\|listen\|server\|stats  *socket\)\([[:space:]]\|$\)/p'
+# Sections, sockets, servers, and health checks without their headers: nothing that may hold a password.
+balancer='/^[[:space:]]*\(global\|defaults\|frontend\|backend\|listen\|server\|default-server\|stats  *socket\)\([[:space:]]\|$\)/p
+s/^[[:space:]]*\(option[[:space:]]\{1,\}\(httpchk\|ssl-hello-chk\|tcp-check\)\([[:space:]]\{1,\}[^[:space:]?#]\{1,\}\)\{0,2\}\).*/\1/p
+s/^[[:space:]]*http-check[[:space:]]\{1,\}send[^#]*[[:space:]]\(uri[[:space:]]\{1,\}[^[:space:]?#]*\).*/http-check send \1/p'
 services "$1" |
 	while read -r unit pid; do
 		process=$1/$pid

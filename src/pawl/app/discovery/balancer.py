@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Sequence
 from typing import Any
 
 import msgspec
 
+from pawl.adapters.balancer import configfile
 from pawl.app.discovery.hosts import Machine
 from pawl.model.endpoints import LOOPBACK, host_and_port
 from pawl.model.facts.survey import ApiSeen, HostSeen, Survey
@@ -21,9 +23,10 @@ READYZ = (
     "--shutdown-delay-duration leave it before they stop"
 )
 
-NOTICES = (
-    f"a load balancer is taken to notice within {LoadBalancerConfig().detection_time:g} s that an "
-    "API server stops: set load_balancer.detection_time to its interval times its threshold"
+UNKNOWN_CHECK = (
+    "pawl could not read the load balancer's health check, and assumes that it checks /readyz and "
+    f"reacts within {LoadBalancerConfig().detection_time:g} s. Otherwise set "
+    "load_balancer.health_check and load_balancer.detection_time (interval times threshold)"
 )
 
 PROXY_NOTICES = 30.0
@@ -73,11 +76,11 @@ def balancer_of(
             moves = {"address": min(moving), "mover": movers.pop()} if len(movers) == 1 else {}
             moves = moves if all(moves.values()) else {}
             if (asked or 443) != port or _socket_and_backend(plane.seen, planes, port)[1]:
-                return api, {"load_balancer": {"kind": "health", **moves}}, [
-                    f"users reach the API at {name}, which {plane.name} has now, and by the load "
-                    "balancer of that control plane: these must ask /readyz, as /healthz, which "
-                    "kubeadm's recipe names, is well until an API server has ended",
-                    NOTICES,
+                check, notes = _health_check(plane.seen, planes, port)
+                return api, {"load_balancer": {"kind": "health", **moves, **check}}, [
+                    f"users reach the API at {name}, which {plane.name} has now, through the load "
+                    "balancer on that control plane",
+                    *notes,
                 ]  # fmt: skip
             if moves:
                 return api, {"load_balancer": {"kind": "address", **moves}}, [
@@ -97,11 +100,11 @@ def balancer_of(
         if address in survey.silent and not AWS.search(name):
             again = ". Is it an HAProxy? Let pawl log in there, then `pawl init --force`"
         if seen and seen.balancer_file:
-            again = ". Mend that there, and after `pawl init --force` pawl drains them itself"
-        return api, {"load_balancer": {"kind": "health"}}, [
-            f"the load balancer {address} is taken for one that asks /readyz, since pawl cannot "
-            f"drive it ({why}): API servers leave it by their --shutdown-delay-duration{again}",
-            NOTICES,
+            again = ". Fix that and run `pawl init --force`, so that pawl can drain them"
+        check, notes = _health_check(seen, planes, port)
+        return api, {"load_balancer": {"kind": "health", **check}}, [
+            f"pawl cannot drain API servers from the load balancer {address} ({why}){again}",
+            *notes,
         ]  # fmt: skip
     name = given[0] if given else named(seen.name)
     if name in {p.name for p in planes}:
@@ -113,6 +116,31 @@ def balancer_of(
     ]  # fmt: skip
     more = {"hosts": [host], "load_balancer": {"host": name, **section}}
     return api, more, notes if seen.mover else []
+
+
+def _health_check(
+    seen: HostSeen | None, planes: Sequence[Machine], port: int
+) -> tuple[dict[str, Any], list[str]]:
+    """Return the settings and notes for the health check of an HAProxy that pawl cannot drain."""
+    backend = _socket_and_backend(seen, planes, port)[1] if seen else ""
+    if seen is None or not backend:
+        return {}, [UNKNOWN_CHECK]
+    check = configfile.health_check(seen.balancer, backend)
+    seconds = math.ceil(check.seconds)
+    settings = {"health_check": check.target, "detection_time": seconds}
+    note = f"backend {backend} in {seen.balancer_file} "
+    if check.target == "none":
+        note += "has no health check"
+    else:
+        target = "only the TCP connection" if check.target == "tcp" else check.target
+        note += f"checks {target} and reacts within {seconds} s"
+    if LoadBalancerConfig(kind="health", health_check=check.target).misses_shutdown:
+        note += (
+            ". It cannot detect an API server's shutdown delay, so some connections will fail at "
+            "each restart. To avoid that, use `option httpchk GET /readyz` with `check check-ssl`, "
+            "then run `pawl init --force`"
+        )
+    return settings, [note]
 
 
 def _proxied(survey: Survey, planes: Sequence[Machine]) -> bool:

@@ -138,7 +138,8 @@ class Node(Fact, frozen=True, kw_only=True):
 class BalancerMember(Fact, frozen=True, kw_only=True):
     """One server behind the load balancer. `admin` is what was ordered, `check` what it sees.
     `holds`: users reach the API at an address that is on its host at the moment. `fixed`: the load
-    balancer takes no other servers while it runs."""
+    balancer takes no other servers while it runs. `rewrite_blocker`: why pawl cannot add or remove
+    servers in its configuration file."""
 
     name: str
     address: str
@@ -148,6 +149,7 @@ class BalancerMember(Fact, frozen=True, kw_only=True):
     sessions: int = 0
     holds: bool = False
     fixed: bool = False
+    rewrite_blocker: str | None = None
 
 
 Expiry = Literal["fatal", "degraded", "harmless"]

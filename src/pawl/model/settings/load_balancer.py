@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 import msgspec
+from msgspec import Meta
 
 from pawl.model.settings import balancing
 from pawl.model.settings.section import Seconds, Section
 
+_SHUTDOWN_CHECKS = ("/readyz", "/readyz/shutdown")
+
 
 class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     """The balancer before the API servers. `haproxy` is driven by its runtime socket over SSH.
-    `health` is any that asks /readyz, such as a cloud's: pawl cannot drain it, so API servers leave
-    it by their own shutdown delay. With an `address` there is one on each control plane, and the
+    `health` is any that pawl cannot drain, such as a cloud's: if it checks /readyz, API servers
+    leave it by their own shutdown delay. With an `address` there is one on each control plane, and the
     address moves to another before that is worked on. `local`: one that tries the next API server
     where one refuses a connection, such as kubespray's proxy on each node, or nginx (`stream`).
     `address`: one that moves between the control planes, by keepalived or kube-vip; it leaves each
@@ -33,6 +38,9 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     detection_time: Seconds = 10.0
     """Seconds in which one that pawl does not drive has noticed that an API server is ready, or is
     not any more: its interval times its threshold."""
+    health_check: Annotated[str, Meta(pattern=r"^(/[A-Za-z0-9_./-]*|tcp|none)$")] = "/readyz"
+    """For the kind `health`: the path that it checks on API servers, `tcp` if it only connects, or
+    `none`. Only /readyz fails during an API server's shutdown delay."""
     backend: str = "apiservers"
     """The backend of the API servers."""
     socket: str = "/run/haproxy/admin.sock"
@@ -55,6 +63,16 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     def driven(self) -> bool:
         """Return whether pawl takes API servers out of it; else they leave by themselves."""
         return self.kind not in ("health", "local")
+
+    @property
+    def detects_shutdown(self) -> bool:
+        """Return whether it removes an API server by itself during the shutdown delay."""
+        return self.kind == "health" and self.health_check.rstrip("/") in _SHUTDOWN_CHECKS
+
+    @property
+    def misses_shutdown(self) -> bool:
+        """Return whether it keeps sending connections to an API server until that has exited."""
+        return self.kind == "health" and not self.detects_shutdown
 
     @property
     def times(self) -> balancing.Times:

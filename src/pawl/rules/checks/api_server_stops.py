@@ -30,6 +30,27 @@ def shutdown_delay(facts: Facts) -> Iterator[Finding]:
             )
 
 
+@check(C028="the load balancer does not check /readyz")
+def readiness_check(facts: Facts) -> Iterator[Finding]:
+    balancer = facts.config.load_balancer
+    restarts = facts.touches_control_plane and len(facts.state.api_servers) > 1
+    if not restarts or balancer is None or not balancer.misses_shutdown:
+        return
+    known = {"tcp": "checks only the TCP connection", "none": "has no health check"}
+    checks = known.get(balancer.health_check, f"checks {balancer.health_check}")
+    yield finding(
+        "C028",
+        "load balancer",
+        f"{checks}, so it cannot detect an API server's shutdown delay. At each API server "
+        f"restart, {graceful_stop.missed_shutdown_impact(balancer)}. Clients that do not retry "
+        "will see errors.",
+        "Make it check /readyz over HTTPS. In HAProxy's backend, replace the current check with "
+        "`option httpchk GET /readyz`, give each server `check check-ssl verify none` (or your "
+        "ca-file), and reload. Then set load_balancer.health_check to /readyz in pawl.yaml.",
+        warn=True,
+    )
+
+
 def _why(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, str] | None:
     """Return what is wrong with how it stops, and the remedy. What nobody has set for a static pod,
     the plan does (`planning.api_stops`)."""
@@ -48,7 +69,7 @@ def _why(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, s
             if server.pod and fits
             else f"Set {all_of_it}.",
         )
-    if balancer and balancer.kind == "health" and delay < needed:
+    if balancer and balancer.detects_shutdown and delay < needed:
         return (
             f"ends {said} after it is told to stop, and the load balancer needs {needed} s to "
             "notice: new connections are refused meanwhile.",

@@ -373,6 +373,22 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             )
 
 
+@check(C027="servers in haproxy.cfg cannot be replaced safely")
+def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
+    """Check that pawl can add and remove servers, if the plan replaces control plane machines."""
+    balancer = facts.config.load_balancer
+    problem = next((m.rewrite_blocker for m in facts.state.balancer if m.rewrite_blocker), None)
+    if problem and facts.touches_control_plane and facts.target.control_plane_strategy == "replace":
+        yield finding(
+            "C027",
+            "load balancer",
+            f"cannot be updated with the new control plane machines: {problem}.",
+            "Give all servers of the backend the same options, outside any .if block, and remove "
+            "per-server options such as id and addr. Or use --strategy control-plane=in-place.",
+            where=f"{balancer.host}:{balancer.config}" if balancer else "",
+        )
+
+
 @check(C013="control-plane machines cannot be replaced")
 def replaceable(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane or facts.target.control_plane_strategy != "replace":
