@@ -72,6 +72,7 @@ PAGES = {
     "resume": "run.md#stopping-and-going-on",
     "abort": "run.md#stopping-and-going-on",
     "rollback": "safety.md#ways-back",
+    "etcd": "etcd.md",
     "runs": "run.md#looking-back",
     "fleet": "fleet.md",
     "serve": "serve.md",

@@ -39,6 +39,7 @@ from pawl.model.settings.machines import MachinesConfig
 from pawl.model.settings.metrics import MetricsConfig
 from pawl.model.settings.policy import BackupConfig, SoakConfig
 from pawl.moves.forecast import DrainForecast
+from pawl.planning import api_stops
 from pawl.planning.planner import plan
 from pawl.rules import checks
 from pawl.rules.checks import CODES, Facts, FlagComplaint
@@ -291,6 +292,13 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
         CP_REPLACE,
     ),
     ("C013", B, sized(control_plane_nodes=True), CP_REPLACE),
+    (
+        "C027",
+        B,
+        of(balancer=(BalancerMember(name="cp-1", address="a:6443", rewrite_blocker="has `id`"),)),
+        CP_REPLACE,
+    ),
+    ("C028", W, sized(), GOAL),
     ("C014", W, part("cp-1", "kubectl", chosen="1.34.0"), GOAL),
     (
         "C015",
@@ -427,6 +435,8 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
         conf = replace(conf, layout=LayoutConfig(kind="kubeadm"))
     if code == "C018":
         conf = replace(conf, api=replace(conf.api, endpoint="https://198.18.0.4:6443"))
+    if code == "C028":
+        conf = replace(conf, load_balancer=LoadBalancerConfig(kind="health", health_check="tcp"))
     if code == "N006":
         conf = replace(conf, machines=MachinesConfig())
     if code in ("N011", "N012"):
@@ -606,6 +616,15 @@ def test_how_an_api_server_stops_is_mended_at_one_go(
     for f in told:
         assert says in f.message
         assert re.search(remedy, f.remedy)
+
+
+def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() -> None:
+    state = part("cp-1", "kube-apiserver", flags=("--shutdown-delay-duration=30s",))()
+    balancer = LoadBalancerConfig(kind="health", detection_time=6.0)
+    conf = replace(config(state), load_balancer=balancer)
+    assert api_stops.disruption("cp-1", state, conf).startswith("none")
+    conf = replace(conf, load_balancer=replace(balancer, health_check="/healthz"))
+    assert "refused for up to 6 s after it exits" in api_stops.disruption("cp-1", state, conf)
 
 
 def test_every_code_is_proven_here() -> None:

@@ -454,7 +454,7 @@ def test_nodes_with_a_proxy_of_their_own() -> None:
 def test_a_balancer_that_pawl_cannot_drive(silent: dict[str, str], said: str) -> None:
     data, notes = written(cluster(STACKED, silent=silent))
     assert data["load_balancer"] == {"kind": "health"}
-    assert f"cannot drive it ({said})" in notes[0]
+    assert f"from the load balancer 10.0.0.10 ({said})" in notes[0]
     assert "notice within 10 s" in notes[1], "an assumption, which is told as all are"
 
 

@@ -13,15 +13,16 @@ from dataclasses import dataclass
 from pawl.model.endpoints import host_and_port
 from pawl.model.errors import StepFailed
 
-_SECTIONS = frozenset(
-    """global defaults frontend backend listen peers resolvers userlist cache program ring mailers
-    http-errors fcgi-app log-forward log-profile crt-store traces acme""".split()
-)
-_SWITCHES = frozenset(
-    """agent-check allow-0rtt backup check check-send-proxy check-ssl check-via-socks4 disabled
-    enabled non-stick send-proxy send-proxy-v2 send-proxy-v2-ssl send-proxy-v2-ssl-cn ssl ssl-reuse
-    stick tfo tls-tickets""".split()
-)
+_SECTIONS = {
+    "global", "defaults", "frontend", "backend", "listen", "peers", "resolvers", "userlist",
+    "cache", "program", "ring", "mailers", "http-errors", "fcgi-app", "log-forward", "log-profile",
+    "crt-store", "traces", "acme",
+}  # fmt: skip
+_SWITCHES = {
+    "agent-check", "allow-0rtt", "backup", "check", "check-send-proxy", "check-ssl",
+    "check-via-socks4", "disabled", "enabled", "non-stick", "send-proxy", "send-proxy-v2",
+    "send-proxy-v2-ssl", "send-proxy-v2-ssl-cn", "ssl", "ssl-reuse", "stick", "tfo", "tls-tickets",
+}  # fmt: skip
 """Server options without a value, besides those that begin with "no-" or "force-"."""
 _PER_SERVER = frozenset({"addr", "agent-addr", "cookie", "disabled", "guid", "id", "track"})
 """Options that are wrong for a new server even if all existing servers have them."""
@@ -278,7 +279,9 @@ def _edited(text: str, at: Statement, words: tuple[str, ...], *, keep: bool) -> 
     lines = text.split("\n")
     sample = lines[at.index]
     indent, ending = sample[: len(sample) - len(sample.lstrip())], "\r" * sample.endswith("\r")
-    lines[at.index : at.index + 1] = [sample] * keep + [indent + " ".join(words) + ending] * bool(words)
+    lines[at.index : at.index + 1] = [sample] * keep + [indent + " ".join(words) + ending] * bool(
+        words
+    )
     result = "\n".join(lines)
     expected: list[tuple[tuple[str, ...], tuple[str, ...], bool]] = []
     for statement in statements(text):

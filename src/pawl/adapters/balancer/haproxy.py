@@ -88,9 +88,13 @@ class HaproxyBalancer:
                 f"the balancer already has a server {name} at {known[name].address}, "
                 f"not at {address}; remove it first"
             )
-        if name not in known and (problem := configfile.rewrite_blocker(text, self._config.backend)):
+        if name not in known and (
+            problem := configfile.rewrite_blocker(text, self._config.backend)
+        ):
             raise StepFailed(f"Cannot add server {name} to {self._config.config}: {problem}.")
-        after = configfile.with_server(text, self._config.backend, configfile.checked(name), address)
+        after = configfile.with_server(
+            text, self._config.backend, configfile.checked(name), address
+        )
         await self._validate(text, after)
         if name not in known:
             words = " ".join(configfile.keywords(text, self._config.backend))

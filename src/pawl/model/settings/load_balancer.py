@@ -16,12 +16,12 @@ _SHUTDOWN_CHECKS = ("/readyz", "/readyz/shutdown")
 class LoadBalancerConfig(Section, frozen=True, kw_only=True):
     """The balancer before the API servers. `haproxy` is driven by its runtime socket over SSH.
     `health` is any that pawl cannot drain, such as a cloud's: if it checks /readyz, API servers
-    leave it by their own shutdown delay. With an `address` there is one on each control plane, and the
-    address moves to another before that is worked on. `local`: one that tries the next API server
-    where one refuses a connection, such as kubespray's proxy on each node, or nginx (`stream`).
-    `address`: one that moves between the control planes, by keepalived or kube-vip; it leaves each
-    before its API server stops. `aws-nlb` and `aws-elb`: a network and a classic load balancer of
-    AWS, whose servers pawl takes out and puts back by the API (docs/aws.md)."""
+    leave it by their own shutdown delay. With an `address` there is one on each control plane, and
+    the address moves to another before that is worked on. `local`: one that tries the next API
+    server where one refuses a connection, such as kubespray's proxy on each node, or nginx
+    (`stream`). `address`: one that moves between the control planes, by keepalived or kube-vip; it
+    leaves each before its API server stops. `aws-nlb` and `aws-elb`: a network and a classic load
+    balancer of AWS, whose servers pawl takes out and puts back by the API (docs/aws.md)."""
 
     kind: balancing.Kind = "haproxy"
     """What it is."""
