@@ -21,6 +21,7 @@ from pawl.model.facts.cluster import (
     Certificate,
     ClusterState,
     DisruptionBudget,
+    Installed,
     Machine,
     Node,
     Taint,
@@ -211,6 +212,7 @@ NODE_REPLACE = replace(GOAL, node_strategy="replace")
 
 B, W = Severity.BLOCKER, Severity.WARNING
 NAME = Setting(name="--name", value="a")
+MOVED_ETCD = Installed(component="etcd", settings=EtcdSettings(member_dir="/new/member"))
 NAME_VARIABLE = replace(NAME, source="environment")
 CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E001", B, member(healthy=False), GOAL),
@@ -227,6 +229,7 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E028", B, part("etcd-1", "etcd", settings=EtcdSettings(given=(NAME, NAME_VARIABLE))), GOAL),
     ("E029", B, part("etcd-1", "etcd", settings=EtcdSettings(error="it is missing")), GOAL),
     ("E030", B, part("etcd-1", "etcd", pod=True, settings=EtcdSettings(given=(NAME,))), GOAL),
+    ("E031", B, host("etcd-1", etcd_data="", installed=(MOVED_ETCD,)), GOAL),
     ("E009", W, sized(members=1), GOAL),
     ("E010", W, sized(etcd="3.5.25"), GOAL),
     ("E011", B, sized(), replace(GOAL, etcd="3.6.4")),

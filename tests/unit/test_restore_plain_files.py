@@ -86,6 +86,24 @@ def test_a_static_pod_has_stopped_only_once_its_containers_are_gone(
     assert (manifests / "etcd.yaml").exists() is not answers
 
 
+def test_restore_starts_a_pod_that_an_interrupted_upgrade_left_stopped(tmp_path: Path) -> None:
+    parked, crictl = tmp_path / "epoch.stopped/etcd/pod.yaml", tmp_path / "crictl"
+    parked.parent.mkdir(parents=True)
+    parked.write_text("manifest")
+    crictl.write_text("#!/bin/sh\n")
+    crictl.chmod(0o755)
+    layout = LayoutConfig(kind="kubeadm", manifests=str(tmp_path), epoch=f"{tmp_path}/epoch")
+    stop, start = (
+        pods.command("stop", "etcd", "", layout),
+        pods.command("start", "etcd", "", layout),
+    )
+    for argv in (stop, stop, start):
+        words = [str(tmp_path / "aside") if word == pods.ASIDE else word for word in argv]
+        subprocess.run(words, env={"PATH": f"{tmp_path}:{os.environ['PATH']}"}, check=True)
+    assert (tmp_path / "etcd.yaml").read_text() == "manifest"
+    assert not parked.parent.exists()
+
+
 def test_script_restores_into_the_host_directory_of_a_static_pod() -> None:
     flag = Setting(name="--data-dir", value="/var/lib/etcd")
     launch = Launch(settings=(flag,), directory="/", mounts={"/var/lib/etcd": "/srv/real"})

@@ -38,6 +38,7 @@ _cyclopts_pawl() {
         'resume:Go on with a run that has paused or failed; a failed step gets all its attempts…'
         'abort:End a run for good, and undo its cordons, taints and changes to the load balanc…'
         'rollback:Show the nearest way back that is open; with --yes, take it.'
+        'etcd:Save an etcd snapshot, or restore one on every member.'
         'runs:List runs, newest first, and how they stand.'
         'fleet:Upgrade many clusters in waves; see the calendar beforehand.'
         'serve:Show how clusters stand\: what needs you first, live, with the reason of each wa…'
@@ -1452,6 +1453,110 @@ _cyclopts_pawl() {
             '-h[Display this message and exit.]' \
             '--version[Display application version.]'
 
+          ;;
+        etcd)
+          _arguments -C \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]' \
+            '1: :->cmds' \
+            '*::arg:->args'
+
+          case $state in
+            cmds)
+              local -a commands
+              commands=(
+                'snapshot:Save a snapshot of etcd on this machine, and verify its checksum.'
+                'restore:Restore a snapshot on every etcd member. All writes since the snapshot are lost.'
+                'verify:Wait until every etcd member serves a restored revision.'
+              )
+              _describe -t commands 'command' commands
+              ;;
+            args)
+              case $words[1] in
+                snapshot)
+                  case ${words[CURRENT]} in
+                    --directory=*)
+                      compset -P '--directory='
+                      _files
+                      return
+                      ;;
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '*--directory[Where to save it; by default backup.directory of pawl.yaml.]:directory:_files' \
+                    "*--output[How to print it.]:output:(table json)" \
+                    "*-o[How to print it.]:o:(table json)" \
+                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
+                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                restore)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '1:A snapshot from pawl etcd snapshot, from a run, or from etcdctl snapshot save.:_files' \
+                    '--yes[Do not prompt for confirmation.]' \
+                    '-y[Do not prompt for confirmation.]' \
+                    "*--output[How to print it.]:output:(table json)" \
+                    "*-o[How to print it.]:o:(table json)" \
+                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
+                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                verify)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json'
+                      return
+                      ;;
+                    --config=*)
+                      compset -P '--config='
+                      _files
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '*--revision[The lowest acceptable revision\: that of the snapshot plus any --bump-revision.]:revision' \
+                    '*--token[The --initial-cluster-token of the restore, to verify the member IDs as well.]:token' \
+                    "*--output[How to print it.]:output:(table json)" \
+                    "*-o[How to print it.]:o:(table json)" \
+                    '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
+                    '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+              esac
+              ;;
+          esac
           ;;
         runs)
           case ${words[CURRENT]} in

@@ -66,7 +66,7 @@ class LoadBalancerConfig(Section, frozen=True, kw_only=True):
 
     @property
     def detects_shutdown(self) -> bool:
-        """Return whether it removes an API server by itself during the shutdown delay."""
+        """Return whether it stops using an API server during the shutdown delay."""
         return self.kind == "health" and self.health_check.rstrip("/") in _SHUTDOWN_CHECKS
 
     @property

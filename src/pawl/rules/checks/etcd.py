@@ -355,6 +355,23 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
             )
 
 
+@check(E031="an etcd member's configured data directory has no data")
+def data_directory(facts: Facts) -> Iterator[Finding]:
+    """Find running members whose data directory setting was changed after they started."""
+    restarts = facts.touches_etcd and facts.target.etcd_strategy == "in-place"
+    for host in facts.state.hosts:
+        member, directory = facts.state.member(host.name), host.of("etcd").etcd_settings.member_dir
+        if member and member.healthy and directory and host.etcd_data == "":
+            yield finding(
+                "E031",
+                f"etcd on {host.name}",
+                f"is running, but {directory} does not exist. After a restart the member would "
+                "not find its data.",
+                "Set its data directory to the one that the running process uses.",
+                warn=not restarts,
+            )
+
+
 @check(E024="an etcd member without its data would found an empty cluster")
 def named_alone(facts: Facts) -> Iterator[Finding]:
     """Find members whose flags name them alone, which `kubeadm upgrade` leaves so.
