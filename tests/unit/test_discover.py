@@ -455,7 +455,7 @@ def test_a_balancer_that_pawl_cannot_drive(silent: dict[str, str], said: str) ->
     data, notes = written(cluster(STACKED, silent=silent))
     assert data["load_balancer"] == {"kind": "health"}
     assert f"from the load balancer 10.0.0.10 ({said})" in notes[0]
-    assert "notice within 10 s" in notes[1], "an assumption, which is told as all are"
+    assert "reacts within 10 s" in notes[1], "an assumption, which is told as all are"
 
 
 def test_a_load_balancer_of_aws_is_named() -> None:

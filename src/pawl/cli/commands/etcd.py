@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import sys
 from pathlib import Path
 from typing import Annotated
@@ -13,17 +12,16 @@ from cyclopts import App, Parameter
 
 from pawl.app import etcd_restore, wiring
 from pawl.app.etcd_restore import Prepared, RestoreResult
-from pawl.cli import exit_codes
-from pawl.cli.options import OUTPUT, ConfigFile, Live
+from pawl.cli import exit_codes, tabular
+from pawl.cli.options import ConfigFile, Output
 from pawl.model.errors import Refused
 
 app = App(name="etcd", help="Save an etcd snapshot, or restore one on every member.")
-Format = Annotated[Live, OUTPUT]
 
 
 @app.command
 async def snapshot(
-    *, directory: Path | None = None, output: Format = "table", config: ConfigFile = None
+    *, directory: Path | None = None, output: Output = "table", config: ConfigFile = None
 ) -> int:
     """Save a snapshot of etcd on this machine, and verify its checksum.
 
@@ -41,8 +39,8 @@ async def snapshot(
     """
     async with wiring.open_session(config) as session:
         saved = await etcd_restore.save(session, directory, _report)
-    if output == "json":
-        print(json.dumps(msgspec.to_builtins(saved, enc_hook=str)))
+    if output != "table":
+        print(tabular.document(msgspec.to_builtins(saved, enc_hook=str), output), end="")
     else:
         print(f"Saved {saved.path}")
         print(f"Revision {saved.revision}, {saved.size} bytes, SHA-256 {saved.sha256}")
@@ -55,7 +53,7 @@ def restore(
     /,
     *,
     yes: Annotated[bool, Parameter(name=["--yes", "-y"], negative=())] = False,
-    output: Format = "table",
+    output: Output = "table",
     config: ConfigFile = None,
 ) -> int:
     """Restore a snapshot on every etcd member. All writes since the snapshot are lost.
@@ -95,8 +93,8 @@ def restore(
     if not yes:  # the prompt runs outside the event loop, which would swallow Ctrl-C
         _confirm(asyncio.run(preview()))
     result = asyncio.run(execute())
-    if output == "json":
-        print(json.dumps(msgspec.to_builtins(result)))
+    if output != "table":
+        print(tabular.document(result, output), end="")
     else:
         print(f"Restored and verified the snapshot of revision {result.snapshot_revision}.")
         for host, directory in result.previous_data.items():
@@ -108,7 +106,7 @@ def restore(
 
 @app.command
 async def verify(
-    *, revision: int, token: str = "", output: Format = "table", config: ConfigFile = None
+    *, revision: int, token: str = "", output: Output = "table", config: ConfigFile = None
 ) -> int:
     """Wait until every etcd member serves a restored revision.
 
@@ -127,8 +125,8 @@ async def verify(
     """
     async with wiring.open_session(config) as session:
         revisions = await etcd_restore.verify(session, revision, token, _report)
-    if output == "json":
-        print(json.dumps({"revisions": revisions}))
+    if output != "table":
+        print(tabular.document({"revisions": revisions}, output), end="")
     else:
         for host, current in revisions.items():
             print(f"{host}: verified at revision {current}")

@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
-    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report resume revert rollback run runs scan schema serve ssh start status stop stored support-bundle terraform up verify versions waive watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
+    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report restore resume revert rollback run runs scan schema serve snapshot ssh start status stop stored support-bundle terraform up verify versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --topology --waivers --why --windows --workers -c -f -k -o'
+    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -95,6 +95,7 @@ complete -c pawl -n __fish_use_subcommand -a 'pause' -d 'Pause a run at its next
 complete -c pawl -n __fish_use_subcommand -a 'resume' -d 'Go on with a run that has paused or failed; a failed step gets all its attempts…'
 complete -c pawl -n __fish_use_subcommand -a 'abort' -d 'End a run for good, and undo its cordons, taints and changes to the load balanc…'
 complete -c pawl -n __fish_use_subcommand -a 'rollback' -d 'Show the nearest way back that is open; with --yes, take it.'
+complete -c pawl -n __fish_use_subcommand -a 'etcd' -d 'Save an etcd snapshot, or restore one on every member.'
 complete -c pawl -n __fish_use_subcommand -a 'runs' -d 'List runs, newest first, and how they stand.'
 complete -c pawl -n __fish_use_subcommand -a 'fleet' -d 'Upgrade many clusters in waves; see the calendar beforehand.'
 complete -c pawl -n __fish_use_subcommand -a 'serve' -d 'Show how clusters stand: what needs you first, live, with the reason of each wa…'
@@ -242,6 +243,47 @@ complete -c pawl -n '__fish_pawl_using_command demo' -l etcd-to -r -d 'The etcd 
 complete -c pawl -n '__fish_pawl_using_command demo' -l workers -r -d 'How many worker machines.'
 complete -c pawl -n '__fish_pawl_using_command demo' -l node-strategy -x -a 'replace in-place' -d 'replace makes new machines, in-place switches the kubelet on the old ones. kube…'
 complete -c pawl -n '__fish_pawl_using_command demo' -l keep -d 'Leave the lab running afterwards.'
+
+# Subcommands for: etcd
+complete -c pawl -n '__fish_pawl_using_command etcd' -a 'snapshot' -d 'Save a snapshot of etcd on this machine, and verify its checksum.'
+complete -c pawl -n '__fish_pawl_using_command etcd' -a 'restore' -d 'Restore a snapshot on every etcd member. All writes since the snapshot are lost.'
+complete -c pawl -n '__fish_pawl_using_command etcd' -a 'verify' -d 'Wait until every etcd member serves a restored revision.'
+# Options for: etcd
+complete -c pawl -n '__fish_pawl_using_command etcd' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command etcd' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command etcd' -l version -d 'Display application version.'
+
+# Options for: etcd restore
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -l yes -d 'Do not prompt for confirmation.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -s y -d 'Do not prompt for confirmation.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -l output -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -s o -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -l config -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command etcd restore' -s c -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
+
+# Options for: etcd snapshot
+complete -c pawl -n '__fish_pawl_using_command etcd snapshot' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command etcd snapshot' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command etcd snapshot' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command etcd snapshot' -l directory -r -F -d 'Where to save it; by default backup.directory of pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command etcd snapshot' -l output -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command etcd snapshot' -s o -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command etcd snapshot' -l config -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command etcd snapshot' -s c -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
+
+# Options for: etcd verify
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -l revision -r -d 'The lowest acceptable revision: that of the snapshot plus any --bump-revision.'
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -l token -r -d 'The --initial-cluster-token of the restore, to verify the member IDs as well.'
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -l output -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -s o -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -l config -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
+complete -c pawl -n '__fish_pawl_using_command etcd verify' -s c -r -F -d 'pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml.'
 
 # Subcommands for: fleet
 complete -c pawl -n '__fish_pawl_using_command fleet' -a 'approve' -d 'Approve the plans of a wave that wait for it, once you have seen what they do.'

@@ -1483,7 +1483,7 @@ _cyclopts_pawl() {
                       ;;
                     --output=*)
                       compset -P '--output='
-                      compadd -- 'table' 'json'
+                      compadd -- 'table' 'json' 'yaml'
                       return
                       ;;
                     --config=*)
@@ -1494,8 +1494,8 @@ _cyclopts_pawl() {
                   esac
                   _arguments \
                     '*--directory[Where to save it; by default backup.directory of pawl.yaml.]:directory:_files' \
-                    "*--output[How to print it.]:output:(table json)" \
-                    "*-o[How to print it.]:o:(table json)" \
+                    "*--output[How to print it.]:output:(table json yaml)" \
+                    "*-o[How to print it.]:o:(table json yaml)" \
                     '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
                     '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
@@ -1507,7 +1507,7 @@ _cyclopts_pawl() {
                   case ${words[CURRENT]} in
                     --output=*)
                       compset -P '--output='
-                      compadd -- 'table' 'json'
+                      compadd -- 'table' 'json' 'yaml'
                       return
                       ;;
                     --config=*)
@@ -1520,8 +1520,8 @@ _cyclopts_pawl() {
                     '1:A snapshot from pawl etcd snapshot, from a run, or from etcdctl snapshot save.:_files' \
                     '--yes[Do not prompt for confirmation.]' \
                     '-y[Do not prompt for confirmation.]' \
-                    "*--output[How to print it.]:output:(table json)" \
-                    "*-o[How to print it.]:o:(table json)" \
+                    "*--output[How to print it.]:output:(table json yaml)" \
+                    "*-o[How to print it.]:o:(table json yaml)" \
                     '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
                     '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \
@@ -1533,7 +1533,7 @@ _cyclopts_pawl() {
                   case ${words[CURRENT]} in
                     --output=*)
                       compset -P '--output='
-                      compadd -- 'table' 'json'
+                      compadd -- 'table' 'json' 'yaml'
                       return
                       ;;
                     --config=*)
@@ -1545,8 +1545,8 @@ _cyclopts_pawl() {
                   _arguments \
                     '*--revision[The lowest acceptable revision\: that of the snapshot plus any --bump-revision.]:revision' \
                     '*--token[The --initial-cluster-token of the restore, to verify the member IDs as well.]:token' \
-                    "*--output[How to print it.]:output:(table json)" \
-                    "*-o[How to print it.]:o:(table json)" \
+                    "*--output[How to print it.]:output:(table json yaml)" \
+                    "*-o[How to print it.]:o:(table json yaml)" \
                     '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
                     '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
                     '--help[Display this message and exit.]' \

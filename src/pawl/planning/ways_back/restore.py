@@ -303,7 +303,7 @@ def script(
         "#!/bin/sh",
         f"# Restores the etcd snapshot that {origin}.",
         "# All later writes are lost, and the API is down for some minutes.",
-        "# Review this file, make sure that no other operator is changing the cluster, then run it.",
+        "# Review this file, and run it while no other operator is changing the cluster.",
         "# If it fails, fix the cause and run the same file again to continue.",
         "set -eu",
         f'on() {{ {shlex.join(openssh.command(config.ssh))} "$@"; }}',
