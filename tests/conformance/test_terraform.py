@@ -83,6 +83,18 @@ def test_a_plan_that_somebody_makes_meanwhile_is_not_applied(rig: Rig) -> None:
     assert theirs.exists()
 
 
+def test_module_receives_the_checksums_of_the_plan(rig: Rig) -> None:
+    (rig.module / "more.tf").write_text('output "image" { value = var.image }\n')
+    checksums = {"etcd": {"etcd": "a" * 64, "etcdutl": "b" * 64}}
+
+    async def test() -> None:
+        await rig.machines().replace("etcd-1", Image(versions={"etcd": NEW}, checksums=checksums))
+        image = await rig.terraform().output("image")
+        assert image["etcd-1"]["sha256sums"] == f"{'a' * 64}  etcd\n{'b' * 64}  etcdutl"
+
+    anyio.run(test)
+
+
 def test_machines_are_declared_in_git(rig: Rig) -> None:
     async def test() -> None:
         machines = rig.machines()

@@ -82,6 +82,7 @@ def variables(aws: str, cluster: Cluster) -> dict[str, Any]:
     return {
         "cluster": "shop", "members": members, "security_groups": [group], "ami": "ami-1",
         "instance_type": "t3.small", "instance_profile": "", "bucket": "releases",
+        "sha256sums": "",
     }  # fmt: skip
 
 

@@ -27,7 +27,8 @@ from pawl.adapters.aws.machines import AwsMachines
 from pawl.engine.effects import Effect
 from pawl.model.errors import StepFailed
 from pawl.model.events import Aborted, EffectDone, EffectIntended, StepDone
-from pawl.model.plan import Target
+from pawl.model.plan import Plan, Target
+from pawl.model.settings.layout import CONTROL_PLANE
 from pawl.ports.machines import Image
 from pawl.rules import predict
 from support_simulated_aws import (
@@ -51,6 +52,18 @@ async def settled(cluster: AwsCluster, name: str) -> SimGroup:
     await anyio.sleep(60.0)
     cluster.world.advance()
     return cluster.aws.groups[name]
+
+
+def plan_checksums(plan: Plan, *components: str) -> dict[str, str]:
+    """Return the tags that must hold the plan's checksums of these components at 1.37.0."""
+    tags = {
+        f"pawl:sha256:1.37.0:{row.component}:{file}": sha256
+        for row in plan.binaries
+        if row.version == "1.37.0" and row.component in components
+        for file, sha256 in row.files.items()
+    }
+    assert tags
+    return tags
 
 
 @virtual
@@ -97,13 +110,21 @@ async def test_groups_replace_their_machines_and_go_on_as_before() -> None:
     cluster = AwsCluster(refuses=0.02)
     cluster.aws.groups["web"].suspended.add("AZRebalance")  # by somebody else
     cluster.aws.groups["web"].hook = 45.0
-    ended = await drive(cluster, nodes_planned(cluster, NODES))
+    plan = nodes_planned(cluster, NODES)
+    ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert versions(cluster)["kubelet"] == {"1.37.0"}
     group = await settled(cluster, "web")
     assert (group.desired, len(group.lifecycles)) == (3, 3)
     assert group.suspended == {"AZRebalance"}
-    assert group.tags == {"pawl:kubernetes": "1.37.0", "pawl:epoch": group.tags["pawl:epoch"]}
+    assert group.tags == {
+        "pawl:kubernetes": "1.37.0",
+        "pawl:epoch": group.tags["pawl:epoch"],
+        **plan_checksums(plan, "kubelet", "kube-proxy"),
+    }
+    born = [tags for tags in cluster.aws.tags.values() if tags["pawl:kubernetes"] == "1.37.0"]
+    assert born
+    assert all(plan_checksums(plan, "kubelet").items() <= tags.items() for tags in born)
     assert "The group web goes on with InstanceRefresh, AlarmNotification, " in ended.why
 
 
@@ -190,11 +211,21 @@ async def test_what_was_upgraded_in_place_is_made_so_from_now_on() -> None:
     cluster = AwsCluster(workers=1)
     for group in cluster.aws.groups.values():
         group.tags["pawl:kubernetes"] = "1.36.0"
-    ended = await drive(cluster, planned(cluster, API))
+        group.tags["pawl:sha256:1.36.0:x:x"] = "old"
+    plan = planned(cluster, API)
+    ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     assert "The group api makes machines with 1.37.0 now." in ended.why
     made = {name: g.tags["pawl:kubernetes"] for name, g in cluster.aws.groups.items()}
     assert made == {"api": "1.37.0", "web": "1.36.0"}
+    pinned = {
+        name: {key: value for key, value in group.tags.items() if key.startswith("pawl:sha256:")}
+        for name, group in cluster.aws.groups.items()
+    }
+    assert pinned == {
+        "api": plan_checksums(plan, *CONTROL_PLANE),
+        "web": {"pawl:sha256:1.36.0:x:x": "old"},
+    }
 
 
 @virtual

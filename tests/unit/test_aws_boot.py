@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from pawl.adapters.aws.groups import checksum_tags
+
 BOOT = Path(__file__).parents[2] / "deploy" / "aws" / "boot"
 CURL = """\
 #!/bin/sh
@@ -33,7 +35,7 @@ words = sys.argv[1:]
 if words[0] == "s3":
     source, to = words[-2:]
     kept = pathlib.Path(os.environ["BUCKET"], source.removeprefix("s3://"))
-    shutil.copytree(kept, to, dirs_exist_ok=True)
+    shutil.copy(kept, to)
     sys.exit()
 assert os.environ["AWS_DEFAULT_REGION"] == "eu-central-1"
 assert words[words.index("--instance-ids") + 1] == "i-1"
@@ -65,6 +67,7 @@ class Machine:
         programs = root / "bin"
         for place in (self.root / "etc/kubernetes", self.bucket, programs):
             place.mkdir(parents=True)
+        self.checksums: dict[str, str] = {}
         self.tagged(**tags)
         played = {"curl": CURL, "aws": AWS, "systemctl": SYSTEMCTL, "sleep": "#!/bin/sh\n"}
         for name, text in played.items():
@@ -78,7 +81,8 @@ class Machine:
         }
 
     def tagged(self, **tags: str) -> None:
-        self.tags.write_text(json.dumps({k.replace("__", ":"): v for k, v in tags.items()}))
+        self._tags = {k.replace("__", ":"): v for k, v in tags.items()}
+        self.tags.write_text(json.dumps(self._tags | self.checksums))
 
     def boots(self, script: str, *words: str) -> subprocess.CompletedProcess[str]:
         """As cloud-init runs it: the text of the script, and plain arguments."""
@@ -90,7 +94,8 @@ class Machine:
         at.mkdir(parents=True)
         (at / component).write_text(f"{component} {version}")
         digest = sums or hashlib.sha256(f"{component} {version}".encode()).hexdigest()
-        (at / "SHA256SUMS").write_text(f"{digest}  {component}\n")
+        self.checksums |= checksum_tags(version, {component: {component: digest}})
+        self.tagged(**self._tags)
 
 
 @pytest.mark.parametrize(
@@ -142,13 +147,13 @@ def test_a_machine_does_not_start_without_what_it_could_not_ask_for(tmp_path: Pa
     done = machine.boots("release.sh", "binaries", "kube-apiserver")
     assert done.returncode != 0
     assert "enable" not in done.stdout
-    emulates = {"pawl__flags__kube-apiserver": "--emulated-version=1.36 --v=3"}
+    emulates = {"pawl__flags__kube-apiserver": "--emulated-version=1.36"}
     machine.tagged(**{"kubernetes.io/cluster/shop": "owned"}, pawl__kubernetes="1.37.0", **emulates)
     done = machine.boots("release.sh", "binaries", "kube-apiserver")
     assert (done.returncode, done.stdout) == (0, "enable --now kube-apiserver.service\n"), (
         done.stderr
     )
-    assert flags.read_text().endswith("\nFLAGS=--v=2 --emulated-version=1.36 --v=3\n")
+    assert flags.read_text().endswith("\nFLAGS=--v=2 --emulated-version=1.36\n")
 
 
 def test_etcd_waits_for_the_disk_that_is_attached_after_the_boot(tmp_path: Path) -> None:
@@ -163,3 +168,50 @@ def test_what_is_not_as_its_checksum_says_never_starts(tmp_path: Path) -> None:
     done = machine.boots("release.sh", "binaries", "kube-apiserver")
     assert done.returncode != 0
     assert "enable" not in done.stdout
+
+
+@pytest.mark.parametrize("tagged", [True, False])
+def test_checksums_in_the_bucket_are_not_trusted(tmp_path: Path, tagged: bool) -> None:
+    machine = Machine(tmp_path, pawl__kubernetes="1.37.0")
+    machine.release("kubelet", "1.37.0")
+    (machine.root / "etc/kubernetes/kubelet.env").write_text("FLAGS=--v=2\n")
+    release = machine.bucket / "binaries/kubelet/1.37.0"
+    (release / "kubelet").write_text("forged")
+    (release / "SHA256SUMS").write_text(f"{hashlib.sha256(b'forged').hexdigest()}  kubelet\n")
+    if not tagged:
+        machine.checksums.clear()
+        machine.tagged(pawl__kubernetes="1.37.0")
+    done = machine.boots("release.sh", "binaries", "kubelet")
+    assert (done.returncode, done.stdout.count("enable")) == (1, 0)
+    assert not (machine.root / "opt/pawl/kubelet/current").is_symlink()
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("pawl:flags:kubelet", "--authorization-mode=AlwaysAllow"),
+        ("pawl:flags:kubelet", "--emulated-version=1.36 --anonymous-auth"),
+        ("pawl:name", "worker-9 --anonymous-auth"),
+        ("pawl:kubernetes", "../1.37.0"),
+        ("pawl:sha256:1.37.0:kubelet:../../x", "0" * 64),
+    ],
+)
+def test_tags_cannot_set_other_flags_or_paths(tmp_path: Path, key: str, value: str) -> None:
+    machine = Machine(tmp_path, **{"pawl:kubernetes": "1.37.0", key: value})
+    machine.release("kubelet", "1.37.0")
+    (machine.root / "etc/kubernetes/kubelet.env").write_text("FLAGS=--v=2\n")
+    done = machine.boots("release.sh", "binaries", "kubelet")
+    assert (done.returncode, done.stdout) == (1, "")
+    assert "not allowed" in done.stderr
+
+
+def test_etcd_installs_only_the_files_that_terraform_passes_checksums_for(tmp_path: Path) -> None:
+    machine = Machine(tmp_path, pawl__etcd="3.6.14")
+    machine.release("etcd", "3.6.14", sums="0" * 64)
+    (machine.bucket / "binaries/etcd/3.6.14/etcdutl").write_text("unverified")
+    (machine.root / "etc/etcd").mkdir()
+    (machine.root / "etc/etcd/etcd.env").write_text("FLAGS=--name=etcd-1\n")
+    machine.environment["SHA256SUMS"] = f"{hashlib.sha256(b'etcd 3.6.14').hexdigest()}  etcd\n"
+    done = machine.boots("release.sh", "binaries", "etcd")
+    assert (done.returncode, done.stdout) == (0, "enable --now etcd.service\n"), done.stderr
+    assert [f.name for f in (machine.root / "opt/pawl/etcd/current/").iterdir()] == ["etcd"]

@@ -56,6 +56,18 @@ def test_the_policies_allow_every_call_that_pawl_makes_and_no_other() -> None:
     assert allowed("run") == made - reads
 
 
+def test_write_access_is_scoped_to_one_cluster() -> None:
+    """A name prefix is not enough: `shop-*` also matches the groups of the cluster `shop-prod`."""
+    for statement in json.loads((HERE / "deploy/aws/iam/run.json").read_text())["Statement"]:
+        if isinstance(statement["Resource"], list):
+            assert all(
+                r.endswith(("/CLUSTER-api", "/CLUSTER-api/*")) for r in statement["Resource"]
+            )
+        else:
+            scope = statement["Condition"]["StringEquals"]
+            assert scope == {"aws:ResourceTag/pawl-cluster": "CLUSTER"}
+
+
 def test_what_passes_by_itself_is_waited_for() -> None:
     """Auto Scaling refuses a change while it works on the one before."""
     passes = set[str]()

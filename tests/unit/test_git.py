@@ -43,11 +43,6 @@ def test_any_subject_can_be_read(at: Path) -> None:
     assert Git(at).head().subject.startswith("caf")
 
 
-def test_who_has_merged_is_named_and_not_the_forge(at: Path) -> None:
-    git(at, "commit", "-q", "--allow-empty", "-m", "merged", "--author=ben <b@x>", by="GitHub")
-    assert Git(at).head().by == "ben"
-
-
 def test_a_merge_that_drops_a_change_is_newer_than_it(at: Path) -> None:
     """Of such a merge `git log -- PATH` says nothing, for one side has that very state."""
     git(at, "branch", "old")

@@ -1,9 +1,9 @@
 #!/bin/sh
 # usage: release.sh BUCKET COMPONENT...
-# Install the release that stands in the instance's tags (pawl:etcd for etcd, else pawl:kubernetes), as
-# pawl lays it out, and start it. The bucket holds COMPONENT/VERSION/ with the files and their
-# SHA256SUMS: one key a version, so that an older release boots too. The machine's image brings the
-# units, the flags that all machines have, and `aws`, which may do what iam/machine.json says.
+# Install and start the release that the instance's tags name (pawl:etcd for etcd, else pawl:kubernetes).
+# The bucket holds COMPONENT/VERSION/FILE and is not trusted: the script downloads only files that have a
+# checksum in a tag pawl:sha256:VERSION:COMPONENT:FILE, or in $SHA256SUMS (the format of sha256sum).
+# The machine image provides the units, the common flags and `aws`, with the policy iam/machine.json.
 set -eu
 bucket=$1
 shift
@@ -20,11 +20,27 @@ export AWS_DEFAULT_REGION
 # kubernetes.io/cluster/shop. All at once, since a machine that starts without its flags because one
 # call has failed is worse than one that does not start.
 tags=$(aws ec2 describe-instances --instance-ids "$id" --output text \
-	--query 'Reservations[].Instances[].Tags[].[Key,Value]')
+	--query "Reservations[].Instances[].Tags[] | [?starts_with(Key, 'pawl:')].[Key,Value]")
 value() {
-	printf '%s\n' "$tags" | awk -F '\t' -v key="pawl:$1" '$1 == key { print $2 }'
+	printf '%s\n' "$tags" | awk -F '\t' -v key="pawl:$1" '$1 == key { print $2; exit }'
+}
+checksums() {
+	if [ -n "${SHA256SUMS:-}" ]; then
+		printf '%s\n' "$SHA256SUMS"
+	else
+		printf '%s\n' "$tags" | awk -F '\t' -v prefix="pawl:sha256:$1:" \
+			'index($1, prefix) == 1 { print $2 "  " substr($1, length(prefix) + 1) }'
+	fi
+}
+# usage: require DESCRIPTION VALUE PATTERN. Exits unless every line of the value matches.
+require() {
+	if printf '%s\n' "$2" | grep -Eqvx -e "$3"; then
+		echo "$1 is missing or not allowed: $2" >&2
+		exit 1
+	fi
 }
 name=$(value name)
+require 'the tag pawl:name' "$name" '([a-z0-9][a-z0-9.-]*)?'
 
 for component in "$@"; do
 	case $component in
@@ -32,16 +48,21 @@ for component in "$@"; do
 	*) of=kubernetes file=$root/etc/kubernetes/$component.env ;;
 	esac
 	version=$(value "$of")
-	[ -n "$version" ] || { echo "the instance has no tag pawl:$of" >&2 && exit 1; }
+	require "the tag pawl:$of" "$version" '[0-9]+\.[0-9]+\.[0-9]+'
+	flags=$(value "flags:$component")
+	require "the tag pawl:flags:$component" "$flags" '(--emulated-version=[0-9]+\.[0-9]+)?'
+	sums=$(checksums "$version:$component")
+	require "a checksum of $component $version" "$sums" '[0-9a-f]{64}  [a-z0-9][a-z0-9._-]*'
+
 	directory=$root/opt/pawl/$component/$version
 	mkdir -p "$directory"
-	aws s3 cp --only-show-errors --recursive "s3://$bucket/$component/$version/" "$directory/"
-	(cd "$directory" && sha256sum -c --strict --quiet SHA256SUMS)
-	rm "$directory/SHA256SUMS"
+	for binary in $(printf '%s\n' "$sums" | cut -c 67-); do
+		aws s3 cp --only-show-errors "s3://$bucket/$component/$version/$binary" "$directory/$binary"
+	done
+	(cd "$directory" && printf '%s\n' "$sums" | sha256sum -c --strict --quiet)
 	chmod 0755 "$directory"/*
 	ln -sfn "$version" "$root/opt/pawl/$component/current"
 
-	flags=$(value "flags:$component")
 	if [ "$component" = kubelet ]; then # without its id AWS's cloud controller finds no node of another name
 		flags="$flags --hostname-override=${name:-$id} --provider-id=aws:///$(ask placement/availability-zone)/$id"
 	fi

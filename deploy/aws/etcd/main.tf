@@ -21,6 +21,7 @@ variable "instance_type" { type = string }
 variable "instance_profile" { type = string } # may do what iam/machine.json says
 variable "security_groups" { type = list(string) }
 variable "bucket" { type = string }
+variable "sha256sums" { type = string } # `sha256sum etcd etcdctl etcdutl` for the first machines; later pawl passes them
 variable "image" { # pawl gives it for the one machine that it makes
   type    = map(map(string))
   default = {}
@@ -60,7 +61,8 @@ resource "aws_instance" "member" {
     bootcmd = [["sh", "-c", file("${path.module}/../boot/epoch.sh"), "epoch", var.cluster, local.epoch[each.key]]]
     runcmd = [
       ["sh", "-c", file("${path.module}/../boot/disk.sh"), "disk", var.data],
-      ["sh", "-c", file("${path.module}/../boot/release.sh"), "release", var.bucket, "etcd"],
+      ["env", "SHA256SUMS=${try(var.image[each.key].sha256sums, var.sha256sums)}",
+      "sh", "-c", file("${path.module}/../boot/release.sh"), "release", var.bucket, "etcd"],
     ]
   })}"
   metadata_options {
@@ -87,7 +89,7 @@ output "pawl" { # what each member runs, for pawl
   value = { for name, m in aws_instance.member : name => {
     resource = "aws_instance.member[\"${name}\"]"
     id       = m.id
-    address  = var.members[name].address
+    address  = aws_network_interface.address[name].private_ip
     roles    = ["etcd"]
     versions = { etcd = m.tags["pawl:etcd"] }
     disk     = aws_ebs_volume.data[name].id

@@ -18,6 +18,7 @@ variable "instance_type" { type = string }
 variable "instance_profile" { type = string } # may do what iam/machine.json says
 variable "security_groups" { type = list(string) }
 variable "bucket" { type = string }
+variable "sha256" { type = map(string) } # component => checksum for the first machines; later pawl sets them
 variable "machines" { type = number }
 
 resource "aws_launch_template" "node" {
@@ -52,10 +53,16 @@ resource "aws_autoscaling_group" "node" {
     id      = aws_launch_template.node.id
     version = aws_launch_template.node.latest_version
   }
-  tag {
-    key                 = "pawl:kubernetes"
-    value               = var.kubernetes
-    propagate_at_launch = true
+  dynamic "tag" {
+    for_each = merge(
+      { "pawl-cluster" = var.cluster, "pawl:kubernetes" = var.kubernetes }, # iam/run.json requires the first
+      { for name, sum in var.sha256 : "pawl:sha256:${var.kubernetes}:${name}:${name}" => sum },
+    )
+    content {
+      key                 = tag.key
+      value               = tag.value
+      propagate_at_launch = true
+    }
   }
   lifecycle {
     ignore_changes = [desired_capacity, suspended_processes, tag] # pawl changes them in a run

@@ -18,7 +18,7 @@ from pawl.ports.repository import Commit
 
 _ALWAYS = {"GIT_OPTIONAL_LOCKS": "0", "GIT_LITERAL_PATHSPECS": "1", "LC_ALL": "C.UTF-8"}
 _LOG = ("log", "--no-show-signature")
-_COMMIT = "--format=%H%x00%an%x00%s"
+_COMMIT = "--format=%H%x00%s"
 
 
 class Git:
@@ -104,7 +104,7 @@ class Git:
     def _commits(self, *words: str) -> tuple[Commit, ...]:
         lines = self._said(*_LOG, _COMMIT, *words).split("\n")  # a subject may hold other breaks
         found = (line.split("\0") for line in lines if line)
-        return tuple(Commit(id=i, by=by, subject=subject) for i, by, subject in found)
+        return tuple(Commit(id=i, subject=subject) for i, subject in found)
 
     def _said(self, *words: str, given: str = "", env: Mapping[str, str] | None = None) -> str:
         done = self._run(*words, given=given, env=env)

@@ -12,10 +12,12 @@ from msgspec.structs import replace
 from pawl.drain import releasing, temporary_changes
 from pawl.engine.context import Context
 from pawl.model.actions.api_server import RollApiServer
+from pawl.model.binaries import checksums_for
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan, Step
+from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.rules.run_view import RunView
 from pawl.steps import api_server, component, nodes, perform
 
@@ -73,8 +75,18 @@ async def machines(ctx: Context, *, over: bool = True) -> list[str]:
     held = await provider.held(runs, over=over) if provider is not None else ()
     if provider is None or not held:
         return []
+    checksums = {
+        m.name: checksums_for(
+            ctx.plan.binaries,
+            m.name,
+            runs[m.name],
+            WORKER if "worker" in m.roles else CONTROL_PLANE,
+        )
+        for m in ctx.state.machines
+        if m.name in runs
+    }
     async with ctx.effect("give-back-machines", " ".join(held), on_host=False):
-        await provider.give_back(runs, over=over)
+        await provider.give_back(runs, over=over, checksums=checksums)
     return [*held]
 
 

@@ -14,7 +14,7 @@ from pawl.lab.spec import OF_THE_CLUSTER, MachineSpec
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import Machine
 from pawl.ports.artifacts import Artifact, Artifacts
-from pawl.ports.machines import Image
+from pawl.ports.machines import Checksums, Image
 
 
 class LabMachines:
@@ -74,7 +74,13 @@ class LabMachines:
     async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
         return ()
 
-    async def give_back(self, runs: Mapping[str, str], *, over: bool = True) -> None:
+    async def give_back(
+        self,
+        runs: Mapping[str, str],
+        *,
+        over: bool = True,
+        checksums: Mapping[str, Checksums] | None = None,
+    ) -> None:
         return
 
     @staticmethod

@@ -64,6 +64,16 @@ def approved(binaries: Collection[Binaries], place: Place) -> Sums:
     return installed(rows, place) or own or others
 
 
+def checksums_for(
+    binaries: Collection[Binaries], host: str, version: str, components: Iterable[str]
+) -> dict[str, Sums]:
+    """Return the approved checksums of a host's release, for each component that has any."""
+    found = {
+        c: approved(binaries, Place(host=host, component=c, version=version)) for c in components
+    }
+    return {component: files for component, files in found.items() if files}
+
+
 def holds(found: Sums, wanted: Sums) -> bool:
     """Return whether all wanted files were found; further files do no harm."""
     return bool(wanted) and wanted.items() <= found.items()

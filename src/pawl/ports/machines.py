@@ -12,7 +12,10 @@ from typing import Protocol
 
 import msgspec
 
-from pawl.model.facts.cluster import Machine
+from pawl.model.facts.cluster import Machine, Sums
+
+Checksums = Mapping[str, Sums]
+"""The SHA-256 checksums of a machine's files, by component and file name."""
 
 
 class Image(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,6 +31,8 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     versions: dict[str, str]
     flags: dict[str, tuple[str, ...]] = {}
     epoch: int = 0
+    checksums: dict[str, Sums] = {}
+    """The plan's checksums by component. A machine that downloads binaries must verify them."""
     replaces: str = ""
 
 
@@ -57,6 +62,16 @@ class Machines(Protocol):
         """
         ...
 
-    async def give_back(self, runs: Mapping[str, str], *, over: bool = True) -> None:
-        """Tell it what `held` says. Repeated: nothing."""
+    async def give_back(
+        self,
+        runs: Mapping[str, str],
+        *,
+        over: bool = True,
+        checksums: Mapping[str, Checksums] | None = None,
+    ) -> None:
+        """Make the changes that `held` describes. This is idempotent.
+
+        `checksums` are those of the release in `runs`, by machine, for machines that the provider
+        creates later on its own.
+        """
         ...

@@ -9,11 +9,9 @@ import msgspec
 
 
 class Commit(msgspec.Struct, frozen=True, kw_only=True):
-    """A commit: its whole id, its author, who for a merge is who has merged (forges may name
-    themselves as its committer), and the first line of its message."""
+    """A commit's full ID and the first line of its message."""
 
     id: str
-    by: str
     subject: str
 
 

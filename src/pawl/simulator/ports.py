@@ -22,7 +22,7 @@ from pawl.model.version import Minor, Version
 from pawl.ports.artifacts import Artifact, ArtifactFile, Report, silent
 from pawl.ports.etcd import Hash, MemberRevision, Snapshot
 from pawl.ports.lease import LeaseRecord
-from pawl.ports.machines import Image
+from pawl.ports.machines import Checksums, Image
 from pawl.ports.observer import EVERYTHING, Part
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.machine import BOOT_SECONDS, SimHost
@@ -332,7 +332,13 @@ class SimMachines(SimPort):
     async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
         return ()
 
-    async def give_back(self, runs: Mapping[str, str], *, over: bool = True) -> None:
+    async def give_back(
+        self,
+        runs: Mapping[str, str],
+        *,
+        over: bool = True,
+        checksums: Mapping[str, Checksums] | None = None,
+    ) -> None:
         return
 
 

@@ -7,6 +7,7 @@ from functools import partial
 from pawl.engine.context import Context
 from pawl.model.actions import AddControlPlane, RetireControlPlane
 from pawl.model.actions.controllers import CONTROLLERS
+from pawl.model.binaries import checksums_for
 from pawl.model.errors import StepFailed
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.facts.flags import EMULATED_VERSION
@@ -31,6 +32,7 @@ async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
                 versions={"kubernetes": action.target},
                 flags=dict.fromkeys(CONTROL_PLANE, emulate) if emulate else {},
                 epoch=epoch,
+                checksums=checksums_for(ctx.plan.binaries, name, action.target, CONTROL_PLANE),
                 replaces=action.predecessor_id(ctx.state),
             )
             known = await machines.add(name, "control-plane", action.pool, image)

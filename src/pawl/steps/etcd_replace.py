@@ -18,6 +18,7 @@ from functools import partial
 from pawl.engine import plan_records
 from pawl.engine.context import Context, Late, Why
 from pawl.model.actions import ReplaceEtcdMachine
+from pawl.model.binaries import checksums_for
 from pawl.model.errors import Refused, StepFailed, Temporary, Unclassifiable, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.ports.machines import Image, Machines
@@ -98,7 +99,9 @@ async def _make_anew(ctx: Context, host: str, version: str, before: str = "") ->
     member again and raise; `before` is what the message begins with."""
     try:
         async with ctx.effect("replace-machine", f"{host} at {version}", on_host=False) as epoch:
-            await provider(ctx).replace(host, Image(versions={"etcd": version}, epoch=epoch))
+            checksums = checksums_for(ctx.plan.binaries, host, version, ["etcd"])
+            image = Image(versions={"etcd": version}, epoch=epoch, checksums=checksums)
+            await provider(ctx).replace(host, image)
     except (Temporary, Unclassifiable):
         raise
     except (Refused, StepFailed) as error:

@@ -12,10 +12,12 @@ from pawl.drain.drain import Stalled, accepted_bare, drain
 from pawl.engine import own_marks
 from pawl.engine.context import Context, Interrupted
 from pawl.model.actions import AddNode, CloseNodes, OpenNodes, RetireNode, SwapNode
+from pawl.model.binaries import checksums_for
 from pawl.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import ClusterState, Node
 from pawl.model.plural import counted
+from pawl.model.settings.layout import WORKER
 from pawl.ports.machines import Image
 from pawl.ports.watch import Change, WatchedVolume
 from pawl.report.roll_times import EVIDENCE as JOINED
@@ -229,6 +231,7 @@ async def add_node(action: AddNode, ctx: Context) -> str:
         async with ctx.effect("add-machine", action.machine, on_host=False) as epoch:
             image = Image(
                 versions={"kubernetes": action.target},
+                checksums=checksums_for(ctx.plan.binaries, action.machine, action.target, WORKER),
                 epoch=epoch,
                 replaces=action.predecessor_id(ctx.state),
             )

@@ -143,7 +143,14 @@ stop the machine to resize one."""
 
 LABELS = ("effective_labels", "labels", "tags", "tags_all", "terraform_labels", "volume_tags")
 """Maps of labels. A list named `tags` is different: it selects firewall rules."""
-FUNCTIONAL_LABELS = ("pawl:", "kubernetes.io/", "k8s.io/", "karpenter.sh/", "KubernetesCluster")
+FUNCTIONAL_LABELS = (
+    "pawl:",
+    "pawl-cluster",
+    "kubernetes.io/",
+    "k8s.io/",
+    "karpenter.sh/",
+    "KubernetesCluster",
+)
 """Parts of label keys that pawl, a cloud controller or an autoscaler acts on."""
 
 READ_ONLY_PROVIDERS = (

@@ -18,6 +18,7 @@ import msgspec
 from pawl.adapters.aws.api import Aws
 from pawl.model.errors import StepFailed
 from pawl.model.version import Version
+from pawl.ports.machines import Checksums
 
 NAME, VERSION, EPOCH = "pawl:name", "pawl:kubernetes", "pawl:epoch"
 FLAGS = "pawl:flags:"
@@ -25,6 +26,9 @@ FLAGS = "pawl:flags:"
 `FLAGS` the component whose extra flags the tag holds."""
 REPLACES = "pawl:replaces"
 """The tag that records which instance pawl created this one to replace."""
+SHA256 = "pawl:sha256:"
+"""The prefix of the tags `pawl:sha256:VERSION:COMPONENT:FILE`, which the first boot verifies its
+downloads against. The version is in the key because a group has two releases during an upgrade."""
 WANTS, HOLDS = "pawl:wants", "pawl:holds"
 """Notes of pawl on the group alone: the size that it is to have with the new machine, and the
 processes that pawl has suspended."""
@@ -148,6 +152,15 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
         return {
             k: v for k, v in oldest.tags.items() if k == VERSION or (alike and k.startswith(FLAGS))
         }
+
+
+def checksum_tags(version: str, checksums: Checksums) -> dict[str, str]:
+    """Return the tags that pass the checksums of a release to new machines."""
+    return {
+        f"{SHA256}{version}:{component}:{file}": sha256
+        for component, files in checksums.items()
+        for file, sha256 in files.items()
+    }
 
 
 def ending(instance: str) -> str:

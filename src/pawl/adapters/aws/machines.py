@@ -29,7 +29,7 @@ from pawl.model.errors import Refused, StepFailed, Temporary, Unreachable
 from pawl.model.facts.cluster import Machine
 from pawl.model.settings.aws import AwsGroupConfig
 from pawl.model.settings.layout import OF_ROLE
-from pawl.ports.machines import Image
+from pawl.ports.machines import Checksums, Image
 
 LOOK_EVERY = 5.0
 """Seconds between two looks at a machine that takes a minute to boot."""
@@ -137,11 +137,17 @@ class AwsMachines:
                 )
         return tuple(told)
 
-    async def give_back(self, runs: Mapping[str, str], *, over: bool = True) -> None:
+    async def give_back(
+        self,
+        runs: Mapping[str, str],
+        *,
+        over: bool = True,
+        checksums: Mapping[str, Checksums] | None = None,
+    ) -> None:
         for config in self._config:
             group = await groups.read(self._aws, config.name)
-            if over and (release := group.makes(runs)):
-                await groups.write(self._aws, group.name, {groups.VERSION: release}, born=True)
+            if over:
+                await self._set_release(group, runs, checksums or {})
             if not (on := group.goes_on(over=over)):
                 continue
             await self._aws(
@@ -161,6 +167,23 @@ class AwsMachines:
                 if not (await groups.read(self._aws, config.name)).goes_on(over=over):
                     break
                 await anyio.sleep(1.0)
+
+    async def _set_release(
+        self, group: Group, runs: Mapping[str, str], checksums: Mapping[str, Checksums]
+    ) -> None:
+        """Set the version and checksums for machines that the group launches on its own."""
+        release = group.makes(runs) or group.tags.get(groups.VERSION)
+        if not release:
+            return
+        pinned = [key for key in group.tags if key.startswith(groups.SHA256)]
+        stale = [key for key in pinned if not key.startswith(f"{groups.SHA256}{release}:")]
+        tags = {} if release == group.tags.get(groups.VERSION) else {groups.VERSION: release}
+        if pinned == stale:  # no checksums for this release yet, as after an in-place upgrade
+            for instance in group.instances:
+                if runs.get(instance.name) == release:
+                    tags |= groups.checksum_tags(release, checksums.get(instance.name, {}))
+        await groups.write(self._aws, group.name, tags, born=True)
+        await groups.wipe(self._aws, group, *stale)
 
     # -- one machine more ------------------------------------------------------------------------
 
@@ -198,6 +221,7 @@ class AwsMachines:
             groups.EPOCH: str(image.epoch),
             groups.REPLACES: image.replaces,
             **{f"{groups.FLAGS}{c}": " ".join(flags) for c, flags in image.flags.items()},
+            **groups.checksum_tags(image.versions["kubernetes"], image.checksums),
         }
         await groups.write(self._aws, group.name, {groups.WANTS: str(wants)}, born=False)
         await groups.write(self._aws, group.name, born, born=True)
@@ -314,6 +338,7 @@ def _verify(made: Instance, name: str, image: Image) -> None:
         groups.NAME: name,
         groups.VERSION: image.versions["kubernetes"],
         **{f"{groups.FLAGS}{c}": " ".join(flags) for c, flags in image.flags.items()},
+        **groups.checksum_tags(image.versions["kubernetes"], image.checksums),
     }
     other = [
         f"{k} is {made.tags.get(k) or 'not set'}"

@@ -14,7 +14,7 @@ from pawl.adapters.machines.command import Terraform
 from pawl.model.errors import Refused, StepFailed, Unclassifiable
 from pawl.model.facts.cluster import Machine
 from pawl.model.settings.layout import OF_ROLE
-from pawl.ports.machines import Image
+from pawl.ports.machines import Checksums, Image
 from pawl.terraform.plan import OUTPUT, Declared, TerraformPlan, declared
 from pawl.terraform.policy import finishes, problems
 
@@ -38,7 +38,7 @@ class TerraformMachines:
         out of service. What an earlier apply has begun is for `replace` to finish."""
         if self._terraform.making() is None:
             before = await self._machine(name)
-            given = {name: {**image.versions, "epoch": str(image.epoch)}}
+            given = {name: _variable(image)}
             plan = await self._terraform.plan(f"-replace={before.resource}", image=given)
             self._terraform.discard()
             _allow(plan, name, image)
@@ -51,7 +51,7 @@ class TerraformMachines:
                 [f"{name} cannot be made with flags of its own: Terraform's configuration has them"]
             )
         before = await self._machine(name)
-        given = {name: {**image.versions, "epoch": str(image.epoch)}}
+        given = {name: _variable(image)}
         await self._terraform.settled()
         plan = await self._terraform.plan(f"-replace={before.resource}", image=given)
         if self._terraform.making() == name or _read(plan.machines).get(name, before) != before:
@@ -100,7 +100,13 @@ class TerraformMachines:
     async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
         return ()
 
-    async def give_back(self, runs: Mapping[str, str], *, over: bool = True) -> None:
+    async def give_back(
+        self,
+        runs: Mapping[str, str],
+        *,
+        over: bool = True,
+        checksums: Mapping[str, Checksums] | None = None,
+    ) -> None:
         return
 
     async def _finished(
@@ -138,6 +144,14 @@ class TerraformMachines:
         finally:
             self._known = {}
         return await self._machine(name)
+
+
+def _variable(image: Image) -> dict[str, str]:
+    """Return one machine's entry in the module's variable `image`."""
+    files = (file for files in image.checksums.values() for file in sorted(files.items()))
+    lines = "\n".join(f"{sha256}  {name}" for name, sha256 in files)
+    checksums = {"sha256sums": lines} if lines else {}
+    return {**image.versions, "epoch": str(image.epoch), **checksums}
 
 
 def _allow(plan: TerraformPlan, name: str, image: Image) -> None:
