@@ -97,6 +97,7 @@ class Rig:
             | {"port": api},
             "layout": {"root": f"{at}/opt", "epoch": f"{at}/host/{{cluster}}.epoch"},
             "backup": {"directory": "backups"},
+            "artifacts": {"sources": ["cache", "build"]},
             "state": f"{at}/state",
         }
         self.config.write_text(yaml.safe_dump(config))
@@ -248,9 +249,9 @@ def test_restore_command_resumes_and_recovers_a_cluster_that_is_down(rig: Rig) -
     assert result["previous_data"]["etcd-3"] == str(kept)
     assert (kept / "snap/db").exists()
 
-    rig.etcdctl(
-        "put", "key", "again"
-    )  # a completed restore is not resumed, and revisions only grow
+    # A completed restore is not resumed, and revisions only grow.
+    rig.etcdctl("put", "key", "again")
+    (rig.at / f"opt/etcd/{NEW}/etcdutl").unlink()  # pawl uploads one from its cache
     again = json.loads(rig.pawl("restore", saved["path"], "--yes", "-o", "json"))
     assert rig.values() == {"then"}
     assert min(again["revisions"].values()) > 2 * restore.BUMP
