@@ -261,7 +261,7 @@ CASES = {
                ('tags["pawl:etcd"]] }', 'tags["pawl:etcd"]]\n  }')),
     ),
     "an action on another machine": Case(
-        "action.aws_ec2_stop_instance.other would be invoked",
+        "action.aws_ec2_stop_instance.other would be invoked on another machine",
         edits=((f"{{ {IGNORED} }}", f"{{\n    {IGNORED}{STOPS}  }}"),
                ('output "pawl"', ACTION + 'output "pawl"')),
     ),

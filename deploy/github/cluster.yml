@@ -74,10 +74,10 @@ jobs:
       - run: git clean --quiet -ffdx --exclude='**/.terraform/*/'
       # A job that is started again or approved late gets `main` as it was then. pawl must see it as it
       # is now, to refuse what a newer merge has replaced.
-      - run: >-
-          git -c credential.helper=
-          -c 'credential.helper=!f() { echo username=x-access-token; echo "password=$TOKEN"; }; f'
-          fetch --quiet origin +refs/heads/main:refs/remotes/origin/main
+      - run: |
+          # shellcheck disable=SC2016 # git expands $TOKEN, so it is not in the process list
+          helper='!f() { echo username=x-access-token; echo "password=$TOKEN"; }; f'
+          git -c credential.helper= -c "credential.helper=$helper" fetch --quiet origin +refs/heads/main:refs/remotes/origin/main
         env:
           TOKEN: ${{ github.token }} # for this step only: Terraform must not find it in .git/config
       - run: pawl gitops apply "envs/$ENV" --branch main # killed? Start the job again: it goes on where it was

@@ -219,6 +219,10 @@ HARMFUL_REPLACEMENTS: dict[str, tuple[str, Edits]] = {
         f'each.key == "etcd-1" ? {late(ETCD_2)} : aws_instance.member[each.key].id')),
     "disk goes to an unknown key": ("unknown instance_id", attach_to(
         'aws_instance.member[each.key == "etcd-1" ? timestamp() : each.key].id')),
+    "second attachment with an unknown key": ("aws_volume_attachment.x", add(resource(
+        "aws_volume_attachment.x", 'device_name = "/dev/sdg"',
+        'volume_id = aws_ebs_volume.data["etcd-1"].id',
+        "instance_id = aws_instance.member[timestamp()].id"))),
     "disk swapped": ("without its data disk", (("aws_ebs_volume.data[each.key]",
         'aws_ebs_volume.data[each.key == "etcd-1" ? "etcd-2" : each.key]'),)),
     "unknown disk": ("without its data disk", (("aws_ebs_volume.data[each.key].id",

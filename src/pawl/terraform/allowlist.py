@@ -41,7 +41,8 @@ def owner(plan: TerraformPlan, resource: Resource) -> str | None:
     """Return the machine of the output `pawl` that a resource is, or is attached to."""
     change = resource.change
     states = {r.address: r.change.before for r in plan.resource_changes}
-    values = {str(v) for v in (change.before or {}).values() if isinstance(v, str | int)} - {""}
+    attributes = change.before or change.after or {}
+    values = {str(v) for v in attributes.values() if isinstance(v, str | int)} - {""}
     target = change.was(LINKS[resource.type][0]) if resource.type in LINKS else None
     for name, machine in plan.machines().items():
         if (

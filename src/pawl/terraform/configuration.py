@@ -127,19 +127,26 @@ def covers(reference: str, address: str) -> bool:
 
 
 def _leads_to(
-    expression: Any, for_each: Any, calls: list[tuple[str, ModuleCall]], target: str
+    expression: Any,
+    for_each: Any,
+    calls: list[tuple[str, ModuleCall]],
+    target: str,
+    *,
+    indexed: bool = False,
 ) -> bool:
     used = _references(expression)
-    if len(used) > 2 or not all(r.startswith(_INPUTS) for r in used[1:]):
+    if len(used) not in (1, 2) or not all(r.startswith(_INPUTS) for r in used[1:]):
         return False
-    first = used[0] if used else "count.index"
+    first, indexed = used[0], indexed or len(used) == 2
     if first.startswith("each.value"):
-        return _leads_to(for_each, None, calls, target)
+        return _leads_to(for_each, None, calls, target, indexed=True)
     if first.startswith("var.") and calls:
         call = calls[-1][1]
         argument = call.expressions.get(_variable(first))
-        return _leads_to(argument, call.for_each_expression, calls[:-1], target)
-    return covers((calls[-1][0] if calls else "") + first, target)
+        return _leads_to(argument, call.for_each_expression, calls[:-1], target, indexed=indexed)
+    reference = (calls[-1][0] if calls else "") + first
+    computed_key = not indexed and target.startswith(f"{reference}[")
+    return covers(reference, target) and not computed_key
 
 
 def _variable(reference: str) -> str:

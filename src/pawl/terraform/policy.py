@@ -168,7 +168,11 @@ def _violations(
                 f"{resource.address} {'-'.join(resource.change.actions)}",
                 _planned_values(plan, resource, changed),
             )
+    others = {machine.id for name, machine in plan.machines().items() if name != replaced}
     for action in plan.action_invocations:
+        if replaced and not others.isdisjoint(texts(action.config_values)):
+            yield f"{action.address} would be invoked on another machine during the replacement"
+            continue
         arguments = None if marked(action.config_sensitive) else action.config_values
         trigger = action.lifecycle_action_trigger.get("triggering_resource_address", "")
         detail = [arguments, block_address(trigger)]
@@ -179,7 +183,7 @@ def _violations(
 
 
 def _output_violations(plan: TerraformPlan, ignored: set[str | None]) -> Iterator[str]:
-    """Yield changes of the output `pawl`, which pawl would mistake for changes of machines."""
+    """Yield changes of the output `pawl`, which pawl would read as changes of machines."""
     for name, machine in plan.machines().items():
         if name in ignored or plan.output_changes[OUTPUT].nothing:
             continue
