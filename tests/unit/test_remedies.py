@@ -115,3 +115,14 @@ def test_remedy_offers_a_waiver_only_for_findings_that_can_be_waived() -> None:
                 offers.update(f"PAWL-{code}" for code in codes)
     assert offers
     assert [code for code in sorted(offers) if not accept.is_waivable(code)] == []
+
+
+def test_findings_reference_states_the_harm_of_every_blocker() -> None:
+    docs = SOURCE.parents[1] / "docs"
+    text = "".join(
+        (docs / f"{page}.md").read_text() for page in ("findings", "inventory", "workloads")
+    )
+    entries = [entry for entry in re.split(r"(?m)^(?=##+ )", text) if entry.startswith("### PAWL-")]
+    blockers = [entry for entry in entries if re.search(r"\*[^*]*[Rr]efuses[^*]*\*", entry)]
+    assert len(blockers) > 90
+    assert [entry.split()[1] for entry in blockers if "\nHarm: " not in entry] == []
