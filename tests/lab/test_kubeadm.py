@@ -88,7 +88,8 @@ def test_plan_rejects_expired_kubelet_certificate(kubeadm_lab: Lab, tmp_path: Pa
     for host in pawl.whole()["hosts"]:
         assert (host["startup_problems"], host["missing"]) == ([], {})
         rotated = [c["subject"] for c in host["certificates"] if c["rotated"]]
-        assert "load-balancer" in host["roles"] or f"CN=system:node:{host['name']}" in rotated[0]
+        if {"control-plane", "worker"} & set(host["roles"]):
+            assert any(f"CN=system:node:{host['name']}" in subject for subject in rotated)
     with expired_kubelet_certificate(cluster, "worker-1"):
         refused = pawl.once(lambda done: done.returncode != 3, "plan", "--to", "1.37.0")
     assert refused.returncode == 2

@@ -38,6 +38,9 @@ from pawl.ports.clock import Clock
 from pawl.ports.observer import EVERYTHING, Part
 
 T = TypeVar("T")
+HOST_READS = 6
+"""A host's deadline in multiples of `timeouts.read`. A complete reading takes several commands, and
+an unresponsive host already fails at the first one's timeout."""
 HOSTS_AT_ONCE = 64
 """Hosts that are asked together. An SSH handshake takes 5 ms of this machine's CPU, so those of a
 thousand hosts at once would all be later than their deadline."""
@@ -174,7 +177,7 @@ class LiveObserver:
             silent = Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
             async with self._asking:  # its deadline begins with its turn
                 read = self._hosts.read(host, None if full else known.get(host.name))
-                return await self._part(f"host {host.name}", read, silent, notes)
+                return await self._part(f"host {host.name}", read, silent, notes, HOST_READS)
 
         return tuple(await asyncio.gather(*(one(h) for h in hosts)))
 
@@ -193,9 +196,11 @@ class LiveObserver:
             await asyncio.gather(*(one(h) for h in self._inventory.with_role("control-plane")))
         )
 
-    async def _part(self, source: str, work: Awaitable[T], empty: T, notes: list[Unread]) -> T:
+    async def _part(
+        self, source: str, work: Awaitable[T], empty: T, notes: list[Unread], reads: int = 2
+    ) -> T:
         try:
-            async with asyncio.timeout(2 * self._config.policy.timeouts.read):
+            async with asyncio.timeout(reads * self._config.policy.timeouts.read):
                 return await work
         except PawlError as error:
             notes.append(Unread(source=source, why=str(error)))

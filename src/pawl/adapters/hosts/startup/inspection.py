@@ -59,8 +59,9 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
         if not (requests := files.take_requests()):
             break
         argv = ["/bin/sh", "-s", "--", *requests]
+        # One round runs openssl for each key, which takes longer than a poll on a busy host.
         ran, _, _ = await connections.ask_timed(
-            host.name, argv, timeout=timeout, stdin=SCRIPT, most=_MAX_OUTPUT
+            host.name, argv, timeout=3 * timeout, stdin=SCRIPT, most=_MAX_OUTPUT
         )
         if not f"\n{ran.out}".rstrip().endswith("\nend"):
             raise Unreachable(
