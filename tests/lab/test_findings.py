@@ -222,9 +222,9 @@ def test_what_the_hop_breaks_is_found_before_the_first_step(
     assert told("PAWL-U001", "SidecarContainers", "cp-1:/etc/kubernetes/kube-apiserver.env:1"), (
         whole
     )
-    assert told("PAWL-C010", "kube-apiserver 1.37.0", "SidecarContainers"), whole
+    assert told("PAWL-U001", "PAWL-C010", "kube-apiserver 1.37.0", "SidecarContainers"), whole
     assert told("PAWL-U003", "--containerd", "worker-1:/etc/kubernetes/kubelet.env:1"), whole
-    assert told("PAWL-C010", "kubelet 1.37.0", "unknown flag: --containerd"), whole
+    assert told("PAWL-U003", "PAWL-C010", "kubelet 1.37.0", "unknown flag: --containerd"), whole
     assert told("PAWL-U006", "networking.k8s.io/v1beta1"), whole
     assert told("PAWL-S001", "ServiceCIDR", "extra", "ci applied it"), whole
     assert told("PAWL-S001", "velero-server/v1.9"), whole

@@ -72,10 +72,14 @@ def test_unrelated_blocker_on_an_unreachable_machine_is_kept() -> None:
 
 
 def test_removed_flag_is_not_repeated_by_the_target_binary() -> None:
-    removed = finding("U003", "kubelet on worker-1", "", "", where="worker-1:/kubelet.env:1")
-    same = finding("C010", "kubelet on worker-1", "", "", where="worker-1:/kubelet.env:1")
+    place = "worker-1:/kubelet.env:1"
+    removed = finding("U003", "kubelet on worker-1", "runs with --old.", "", where=place)
+    same = finding("C010", "kubelet on worker-1", "kubelet rejects --old", "", where=place)
     other = replace(same, where="worker-1:/config.yaml:7")
-    assert root_causes([same, other, removed], cluster()) == [other, removed]
+    assert root_causes([same, other, removed], cluster()) == [
+        replace(removed, message="runs with --old. kubelet rejects --old (PAWL-C010)."),
+        other,
+    ]
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ BROKEN_FILES = ("PAWL-H014", "PAWL-H020")
 def root_causes(
     blockers: Iterable[Finding], state: ClusterState, notes: Iterable[Judged] = ()
 ) -> list[Finding]:
-    """Return the blockers in their order, with symptoms merged into the finding for their cause.
+    """Return the blockers with symptoms merged into the finding for their cause.
 
     Args:
         blockers: Findings that refuse a plan or a run.
@@ -39,16 +39,7 @@ def root_causes(
     if any(f.code == "PAWL-C001" for f in remaining):
         # An API server that is not ready is also missing from the load balancer.
         remaining = [f for f in remaining if f.code != "PAWL-C002"]
-    rejected = {(f.subject, f.where) for f in remaining if f.code in REJECTED_SETTINGS}
-    remaining = [
-        f for f in remaining if f.code != "PAWL-C010" or (f.subject, f.where) not in rejected
-    ]
-    broken_files = {f.subject for f in remaining if f.code in BROKEN_FILES}
-    remaining = [
-        f
-        for f in remaining
-        if f.code != UNREAD_CONFIGURATION or re.sub(r" \(.*\)", "", f.subject) not in broken_files
-    ]
+    remaining = _merge_confirmations(remaining)
     hosts = {n.name: n.host or n.name for n in state.nodes}
     hosts |= {m.name: m.host for m in state.members} | {h.name: h.name for h in state.hosts}
     by_host: dict[str, list[Finding]] = {}
@@ -67,6 +58,21 @@ def _without_undecided_notes(blockers: list[Finding], notes: Iterable[Judged]) -
         return blockers
     undecided = {note.item.subject for note in notes if note.verdict != "applies"}
     return [f for f in blockers if f.code != "PAWL-K001" or f.subject not in undecided]
+
+
+def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
+    """Merge each error of a target binary into the finding for the setting at the same place."""
+    merged = [f for f in blockers if f.code != "PAWL-C010"]
+    for error in (f for f in blockers if f.code == "PAWL-C010"):
+        for index, cause in enumerate(merged):
+            same_place = (cause.subject, cause.where) == (error.subject, error.where)
+            if same_place and cause.code in REJECTED_SETTINGS:
+                confirmation = f"{error.message.rstrip('.')} ({error.code})."
+                merged[index] = replace(cause, message=f"{cause.message} {confirmation}")
+                break
+        else:
+            merged.append(error)
+    return merged
 
 
 def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:

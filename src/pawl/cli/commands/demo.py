@@ -199,5 +199,6 @@ def _upgrade(narrator: Narrator, name: str, kubernetes: tuple[str, str], kind: K
     # Its exit code is a verdict on this machine's figures, not on whether the demo worked.
     out = str(Path.cwd() / f"pawl-report-{name}")
     narrator.run("report", "--config", config, "--out", out, may_fail=True)
-    _, figures, phases, *_ = (Path(out) / "report.md").read_text().split("\n## ")
-    print(f"\n## {figures}\n## {phases}")
+    sections = (Path(out) / "report.md").read_text().split("\n## ")
+    shown = ("Incidents", "Figures", "Predicted against actual")
+    print("".join(f"\n## {section}" for section in sections if section.startswith(shown)))
