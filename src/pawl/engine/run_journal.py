@@ -87,8 +87,11 @@ class RunJournal:
         """
         if self.lost:
             return self._view
+        started = bool(self._view.run)
         events, self._mark = self._journal.since(self._mark, APPROVALS, self.run)
         for event in events:
+            if started and isinstance(event, Evidence) and event.name == run_view.USED_UP:
+                continue  # another process ended the run: stop at the fence, do not await approval
             self._view = run_view.apply(self._view, event)
         return self._view
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 
-from pawl.model.actions import RetireControlPlane, RetireNode
 from pawl.model.facts import marks
 from pawl.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState
 from pawl.model.plan import Plan
@@ -35,7 +34,7 @@ def shrinkage_blocker(plan: Plan, state: ClusterState) -> str | None:
 
     A run that removes no machine cannot be the cause, so an autoscaler does not fail it.
     """
-    removes = any(isinstance(s.action, RetireNode | RetireControlPlane) for s in plan.steps)
+    removes = any(s.action.REMOVES_MACHINE for s in plan.steps)
     if not removes or not (shrunken := shrunken_pools(plan, state)):
         return None
     return (

@@ -34,6 +34,8 @@ class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     """Whether it may begin whatever is unwell, as it takes nothing out of service."""
     ON_CONTROL_PLANE: ClassVar[bool] = False
     """Whether it takes an etcd member or a control-plane machine out: one machine at a time."""
+    REMOVES_MACHINE: ClassVar[bool] = False
+    """Whether it removes a machine from its pool; the final step then checks the pool sizes."""
 
     @property
     def kind(self) -> str:

@@ -83,6 +83,7 @@ class RetireControlPlane(Action, frozen=True, kw_only=True, tag="retire-control-
 
     SECONDS = 14.0
     LASTS = True
+    REMOVES_MACHINE = True
     ON_CONTROL_PLANE = True
 
     host: Name

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pawl.model.actions.action import Action
+from pawl.model.names import LongFlag, Name, VersionText
 
 
 class StageImages(Action, frozen=True, kw_only=True, tag="stage-images"):
@@ -17,9 +18,9 @@ class StageImages(Action, frozen=True, kw_only=True, tag="stage-images"):
     SECONDS = 20.0
     ALWAYS = True
 
-    host: str
-    target: str
-    hosts: dict[str, tuple[str, ...]]
+    host: Name
+    target: VersionText
+    hosts: dict[Name, tuple[Name, ...]]
 
 
 class UpdateKubeadmConfig(Action, frozen=True, kw_only=True, tag="update-kubeadm-config"):
@@ -31,4 +32,4 @@ class UpdateKubeadmConfig(Action, frozen=True, kw_only=True, tag="update-kubeadm
     SECONDS = 0.5
     ALWAYS = True
 
-    flags: tuple[str, ...]
+    flags: tuple[LongFlag, ...]

@@ -91,6 +91,7 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
     SECONDS = 15.0  # two tiers of pods, each with a successor to wait for and 5 s to stop
     BESIDE_PODS = 1.0
     LASTS = True
+    REMOVES_MACHINE = True
 
     node: Name
     machine: Name
