@@ -69,6 +69,14 @@ async def test_a_pod_has_its_files_where_its_manifest_mounts_them(
     assert await pods.accepts_flags("h1", "etcd", "3.7.0", ["--x"]) == ("unknown flag: --x",)
 
 
+async def test_binary_outside_the_root_directory_is_not_executed(
+    connections: Connections, layout: LayoutConfig
+) -> None:
+    pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
+    with pytest.raises(StepFailed, match="not a valid component and version"):
+        await pods.accepts_flags("h1", "/bin/true", "/tmp", [])
+
+
 async def test_the_time_to_end_is_set_while_the_pod_is_away(
     connections: Connections, layout: LayoutConfig
 ) -> None:

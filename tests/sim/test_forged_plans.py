@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
 import pytest
 from harness import Crash, Watch, planned, versions, virtual
 from msgspec.structs import replace
@@ -17,10 +18,11 @@ from pawl.app.plan import Goal, plan
 from pawl.app.progress import Result
 from pawl.app.rollback import find_back, go_back
 from pawl.app.run import abort, run
+from pawl.model import backup
 from pawl.model.accept import Waiver
 from pawl.model.actions import BackupEtcd, Preflight, Soak, SwapEtcdMember
 from pawl.model.errors import Refused
-from pawl.model.events import RunStarted, StepStarted
+from pawl.model.events import Evidence, RunStarted, StepStarted
 from pawl.model.findings import finding
 from pawl.model.graceful_stop import GracefulStop
 from pawl.model.plan import Plan, Step, Target
@@ -226,3 +228,25 @@ async def test_approvals_end_with_their_run(end: str) -> None:
     assert again is not None
     assert "needs an approval" in again.why
     assert cluster.journal.runs() == runs
+
+
+@virtual
+async def test_plan_that_was_rolled_back_is_verified_again() -> None:
+    cluster = new_cluster()
+    made, session = await crashed(cluster), cluster.session()
+    (run_id,) = cluster.journal.runs()
+    back = (await find_back(session)).taken.plan
+    assert back is not None
+    assert (await go_back(session, run_id, back, by="ana")).done
+    cluster.config = replace(cluster.config, policy=replace(POLICY, soak=SoakConfig(etcd=600.0)))
+    with pytest.raises(Refused, match="PAWL-P006"):
+        await run_elsewhere(cluster, made)
+
+
+def test_snapshot_record_with_a_path_as_its_version_is_ignored() -> None:
+    real = backup.Backup(step="s", path="/b", sha256="", size=1, revision=1, etcd="3.6.4", proof="")
+    records = [
+        Evidence(at=0.0, run="r", name=backup.EVIDENCE, data=msgspec.json.encode(it).decode())
+        for it in (real, replace(real, etcd="/tmp/place"))
+    ]
+    assert [kept.backup for kept in backup.kept(records)] == [real]

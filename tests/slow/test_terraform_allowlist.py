@@ -120,6 +120,8 @@ HARMFUL: dict[str, tuple[str, Edits]] = {
     "peer rule destroyed": ("peers would be destroyed", ((RULE, ""),)),
     "port opened to the internet": ("public would be created", add(
         RULE.replace("peers", "public").replace("2380", '2379\ncidr_ipv4 = "0.0.0.0/0"'))),
+    "port opened to half of the internet": ("public would be created", add(
+        RULE.replace("peers", "public").replace("2380", '2379\ncidr_ipv4 = "0.0.0.0/1"'))),
     "denying ACL": ("aws_network_acl_rule.deny", add(resource(
         "aws_network_acl_rule.deny", 'network_acl_id = "acl-1"', 'rule_action = "deny"'))),
     "key destroyed": ("disks would be destroyed", ((KEY, ""),)),
@@ -167,6 +169,8 @@ HARMFUL: dict[str, tuple[str, Edits]] = {
         "aws_network_interface.x", 'subnet_id = "a"', 'private_ip = "10.0.1.10"'))),
     "provisioner": ("terraform_data.x would run provisioners",
                     add(resource("terraform_data.x", PROVISIONER))),
+    "provisioner with a combining mark in its name": ("would run provisioners",
+                    add(resource("terraform_data.e\u0301x", PROVISIONER))),
     "provisioner in a module": ("module.run.terraform_data.x would run provisioners", add(
         block('module "run"', 'for_each = toset(["a.b"])', 'source = "./run"'))),
     "data source with side effects": ("data.aws_lambda_invocation.x", add(block(

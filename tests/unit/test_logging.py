@@ -46,6 +46,12 @@ LOG = logging.getLogger("pawl.test")
         f"invalid eyJhbGciOiJSUzI1NiJ9.{SECRET}.c2ln",
         f"joined with abcdef.{SECRET}01234",
         f"ghp_{SECRET}0123456789",
+        f"&Container{{Env:[]EnvVar{{EnvVar{{Name:DB,Value:a, {SECRET},ValueFrom:nil,}},}}",
+        f"Env:[]EnvVar{{EnvVar{{Name:DB,Value:{SECRET}",
+        f'{{"name":"DB_PASSWORD","value":"two {SECRET}"}}',
+        json.dumps(json.dumps({"name": "DB_PASSWORD", "value": SECRET})),
+        f"curl -u admin:{SECRET} https://example.com",
+        f"etcdctl --user=root:{SECRET} member list",
         base64.b64encode(bytes(range(48))).decode() + SECRET,
     ],
 )
@@ -59,6 +65,7 @@ def test_secrets_are_redacted(text: str) -> None:
         "--token-auth-file=/etc/tokens.csv --authorization-mode=Node,RBAC",
         "--tls-private-key-file=/etc/kubernetes/pki/apiserver.key",
         'secret "registry" not found',
+        "journalctl -u kubelet: EnvVar{Name:NODE,Value:,ValueFrom:&EnvVarSource{",
         "PATCH https://10.0.0.1:6443/api/v1/namespaces/webhook/pods/a",
         f"sha256 {'ab12' * 16}",
         "node worker.productioncluste is not Ready",
@@ -127,7 +134,9 @@ async def test_concurrent_runs_write_separate_logs(tmp_path: Path) -> None:
 async def test_subprocesses_are_logged_with_status_and_duration(tmp_path: Path) -> None:
     with log_to_file(tmp_path, "run") as path:
         run_logged(["false", "--token", SECRET], check=False)
-        await commands.run(["sh", "-c", "echo $VALUE; exit 3"], tmp_path, {"VALUE": SECRET}, 60)
+        run_logged(["false", "-u", f"admin:{SECRET}"], check=False)
+        command = ["sh", "-c", "echo $VALUE; exit 3", f"-p{SECRET}"]
+        await commands.run(command, tmp_path, {"VALUE": SECRET}, 60)
     text = path.read_text()
     assert re.search(r"false --token \S+ -> exit 1 \(\d+\.\d+ s\)", text)
     assert "-> exit 3 (" in text

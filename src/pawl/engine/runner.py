@@ -126,6 +126,7 @@ class Runner:
             LockNote(holder=self._guard.holder, epoch=self._guard.epoch, run=self._record.run)
         )
         trusted = plan_records.trusted_hosts(state)
+        await plan_records.end_origin(self._tools, trusted, self._plan, self._guard.epoch)
         await plan_records.write(
             self._tools.hosts, trusted, self._plan, "running", self._guard.epoch
         )

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Sequence
 import msgspec
 
 from pawl.model.events import Evidence
+from pawl.model.names import OptionalVersion
 
 EVIDENCE = "backup"
 """The name under which the journal keeps a `Backup`."""
@@ -27,7 +28,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     sha256: str
     size: int
     revision: int
-    etcd: str
+    etcd: OptionalVersion
     proof: str
 
 

@@ -19,6 +19,7 @@ _SECRET_NAME = (
     r"(?<!file)(?<!path)(?<!dir)(?<!_env)(?<!mode)(?<!name)(?<!ttl)(?<!webhook))"
 )
 _VALUE = r"""(?:\\"(?:(?!\\").)*(?:\\")?|"(?:[^"\\\n]|\\.)*"?|'[^'\n]*'?|[^\s"'`]+)"""
+_QUOTE = r'\\{0,7}"'  # JSON may be quoted up to three times
 _SCHEME = r"(?:(?i:bearer|basic|token) +)?"
 _PRIVATE_KEY = r"-----BEGIN [A-Z ]*PRIVATE KEY[A-Z ]*-----(?s:.*?)(?:-----END [A-Z ]*-----|\Z)"
 
@@ -29,8 +30,13 @@ _PATTERNS = tuple(
         rf"(){_PRIVATE_KEY}",
         r"""((?:"|\b)(?:data|stringData)\\?"?: ?)(?:\{[^}]*\}?|map\[[^\]]*\]?)""",  # Secret bodies
         r"(?m)(^(?P<indent> *)(?:data|stringData):)(?:\n(?P=indent) +.*)+",
+        # When a container does not start, the kubelet logs its whole spec, as Go or as JSON.
+        r"(\bEnvVar\{Name:[^,\s]{0,253},Value:)(?!,ValueFrom:).+?(?=,ValueFrom:|(?m:$))",
+        rf"""({_SECRET_NAME}{_QUOTE}, ?{_QUOTE}value{_QUOTE}: ?{_QUOTE})"""
+        rf""".+?(?={_QUOTE}[,}}]|(?m:$))""",
         rf"""({_SECRET_NAME}\\?["']?[ \t]*[=:][ \t]*){_SCHEME}{_VALUE}""",
         rf"((?<![\w-])--[\w-]{{0,40}}?{_SECRET_NAME} +)(?!-){_VALUE}",
+        r"((?<![\w-])(?:-u ?|--user[= ])[\"']?[\w.@-]{1,100}:)[^\s\"']+",  # curl and etcdctl
         r"(\bBearer +)[\w.~+/=-]+",
         r"()(?<=://)[^\s/@]++(?=@)",
         r"()(?<=://)[^\s/?#:]*+:\S{0,300}(?=@)",  # a password may contain slashes
@@ -61,14 +67,16 @@ def _redact_encoded(match: re.Match[str]) -> str:
 
 def redact_arguments(arguments: Iterable[str]) -> list[str]:
     """Redact a command line, in which a secret may contain spaces or follow its flag."""
-    redacted, is_value = [], False
+    redacted, is_value, previous = [], False, ""
     for argument in arguments:
-        if is_value and not argument.startswith("--"):
+        is_login = previous in ("-u", "--user") and ":" in argument
+        if is_login or (is_value and not argument.startswith("--")):
             redacted.append(REDACTED)
         else:
             redacted.append(redact(_ASSIGNMENT.sub(rf"\1{REDACTED}", argument)))
         is_flag = argument.startswith("-") and "=" not in argument
         is_value = is_flag and bool(_IS_SECRET_NAME.search(argument))
+        previous = argument
     return redacted
 
 

@@ -19,7 +19,8 @@ from pawl.terraform.resource_types import (
     READ_ONLY_PROVIDERS,
 )
 
-_INTERNET = {"0.0.0.0/0", "::/0"}
+_INTERNET = re.compile(r"[0-9A-Fa-f.:]+/[0-7]")
+"""Networks larger than 10.0.0.0/8, because a few of them add up to the whole internet."""
 
 
 def allows(plan: TerraformPlan, resource: Resource) -> bool:
@@ -71,7 +72,7 @@ def _allows_creation(plan: TerraformPlan, resource: Resource) -> bool:
     configured = plan.configuration.block(resource.address).expressions
     if resource.type in INGRESS_RULES and change.becomes("type") != "egress":
         unknown_source = any("cidr" in name and change.is_unknown(name) for name in configured)
-        return not unknown_source and _INTERNET.isdisjoint(texts(change.after))
+        return not unknown_source and not any(map(_INTERNET.fullmatch, texts(change.after)))
     return not any(
         change.becomes(name) or (name in configured and change.is_unknown(name))
         for name in CREATABLE[resource.type]

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 _KEY = r'\[(?:"(?:[^"\\]|\\.)*"|\d+)\]'
-_SEGMENT = re.compile(rf"([\w-]+)({_KEY})?")
+_SEGMENT = re.compile(rf"([^.\[\]]+)({_KEY})?")  # HCL names allow more characters than \w
 _INPUTS = ("each.", "count.", "var.")
 
 

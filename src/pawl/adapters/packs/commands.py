@@ -46,7 +46,7 @@ async def run(
             start_new_session=True,
         )
     except OSError as error:
-        log_exit(command, None, began)
+        log_exit(command[:1], None, began)
         return Ended(code=None, seconds=0.0, trouble=f"{command[0]} cannot be started: {error}")
     kept = bytearray()
 
@@ -72,7 +72,7 @@ async def run(
             await end_group(process, signal.SIGTERM, grace)
         with anyio.CancelScope(shield=True):
             await process.aclose()
-        log_exit(command, process.returncode, began)
+        log_exit(command[:1], process.returncode, began)  # its arguments may be secrets
     return Ended(
         code=None if trouble else process.returncode,
         seconds=time.monotonic() - began,

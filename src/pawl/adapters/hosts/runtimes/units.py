@@ -105,8 +105,8 @@ class Units:
         """Lay a release below `layout.root`, unless it lies there and `anew` is not asked for.
         `bring` puts its files into a new directory of the host; they are compared before they get
         their place."""
-        directory = posixpath.join(self._layout.root, component)
-        final = posixpath.join(directory, version)
+        final = self._directory(component, version)
+        directory = posixpath.dirname(final)
         wanted = {f.name: f.sha256 for f in files}
         sums = hashing.listed(wanted)
         await self._hosts.guarded(host, epoch, "sweep", posixpath.join(directory, ".pawl-"))
@@ -149,9 +149,15 @@ class Units:
         now, placed = await self._placed(host, component)
         return laid | placed if now == version else laid
 
+    def _directory(self, component: str, version: str) -> str:
+        """Return the directory of a release. Raises `StepFailed` if it is outside `layout.root`."""
+        if any("/" in name or name == ".." for name in (component, version)):
+            raise StepFailed(f"{component!r} {version!r} is not a valid component and version.")
+        return posixpath.join(self._layout.root, component, version)
+
     async def _laid(self, host: str, component: str, version: str) -> Sums:
         """Return the sums of a version as it lies below `layout.root`."""
-        return await self.listed(host, posixpath.join(self._layout.root, component, version))
+        return await self.listed(host, self._directory(component, version))
 
     async def listed(self, host: str, directory: str) -> Sums:
         """Return the sums of the files in a directory of the host."""
@@ -183,7 +189,7 @@ class Units:
     async def accepts_flags(
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
-        binary = posixpath.join(self._layout.root, component, version, component)
+        binary = posixpath.join(self._directory(component, version), component)
         argv = ["env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/nonexistent"]
         poison, given = flagcheck.probe_of(component, flags).poison, flags
         if flagsfile.apart(variable := self._layout.variable_of(component)):
