@@ -15,9 +15,11 @@ from pawl.adapters.kube.reader import KubeReader
 from pawl.adapters.kube.workloads import ApiWorkloads
 from pawl.compat.knowledge.store import shipped
 from pawl.compat.lint.judge import Judge
+from pawl.compat.scan import plan_checks
 from pawl.compat.scan.collect import Collector
 from pawl.compat.scan.facts import ApiServiceFact, Missed
 from pawl.compat.scan.rules import plan_findings, plan_unread
+from pawl.model.facts.cluster import Workload
 from pawl.model.findings import Finding
 from pawl.model.plan import Target
 from pawl.moves.forecast import forecast_drains
@@ -257,3 +259,53 @@ async def test_broken_stateful_set_warns_if_later_pods_cannot_restart(
     members[ordinal] = pods("StatefulSet", NODES, ready=False)[ordinal]
     found = await verdicts(tmp_path, [controller, *members])
     assert [(f.code, f.severity) for f in found.plan] == [(code, "warning")]
+
+
+def deployment(strategy: str) -> list[Object]:
+    (pod,) = pods("ReplicaSet", NODES[:1])
+    pod["metadata"]["labels"] = {**APP, "pod-template-hash": "x"}
+    pod["metadata"]["ownerReferences"][0]["name"] = "a-x"
+    spec = {"strategy": {"type": strategy}, "template": {"metadata": {"labels": APP}}}
+    return [obj("Deployment", spec=spec, status={"readyReplicas": 1}), pod]
+
+
+def database(members: int) -> list[Object]:
+    """Return a StatefulSet without an owner and a PDB for its primary, as Patroni setups have."""
+    controller, primary, *replicas = stateful_set(NODES[:members])
+    primary["metadata"]["labels"] = {**APP, "spilo-role": "master"}
+    pdb = closed_pdb(1)
+    pdb["spec"] = {"selector": {"matchLabels": {"spilo-role": "master"}}, "minAvailable": 1}
+    return [controller, primary, *replicas, pdb]
+
+
+@pytest.mark.parametrize(
+    ("objects", "expected"),
+    [
+        ([*deployment("RollingUpdate"), closed_pdb(1)], "warning"),
+        ([*deployment("Recreate"), closed_pdb(1)], "blocker"),
+        (database(2), "warning"),
+        (database(1), "blocker"),
+    ],
+)
+async def test_scan_agrees_with_the_plan_on_pdbs_that_a_surge_or_switchover_opens(
+    tmp_path: Path, objects: list[Object], expected: str
+) -> None:
+    found = await verdicts(tmp_path, objects)
+    assert severities(found.plan, "PAWL-W001") == severities(found.scan, "PAWL-W001") == [expected]
+
+
+async def test_pod_that_is_controlled_by_another_pod_is_not_a_bare_pod(tmp_path: Path) -> None:
+    (helper,) = pods("Pod", NODES[:1])
+    (launcher,) = pods("VirtualMachineInstance", NODES[:1])
+    launcher["metadata"]["name"] = "a"
+    found = await verdicts(tmp_path, [launcher, helper])
+    assert (found.plan, found.preview_blockers) == ([], [])
+
+
+def test_scan_reports_an_unavailable_metrics_server_once() -> None:
+    down = Workload(kind="Deployment", namespace="ns", name="a", desired=1, ready=0)
+    state = replace(cluster(), workloads=(down, replace(down, name="other")))
+    collector = Collector(Judge(shipped(), "1.37"), now=0.0)
+    collector.keep(plan_checks.findings(state, (), "1.37", config(state), shipped()))
+    collector.add([ApiServiceFact(name="v1beta1.metrics.k8s.io", service="ns/a", available=False)])
+    assert {f.name for f in collector.findings()} == {"v1beta1.metrics.k8s.io", "other"}

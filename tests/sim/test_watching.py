@@ -7,6 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from itertools import pairwise
 
+import anyio
 import pytest
 from harness import RUN, drive, nodes_planned, planned, resume, virtual
 from msgspec.structs import replace
@@ -122,6 +123,22 @@ def test_a_pod_that_tolerates_a_cordon_may_come_back_to_its_node(strategy: str) 
         assert len(moved) == len(set(moved)), "none is sent away again and again"
 
     go()
+
+
+@pytest.mark.parametrize("surges", [True, False])
+@virtual
+async def test_drain_evicts_a_pod_with_node_name_in_its_template_once(surges: bool) -> None:
+    cluster = with_chain()
+    pods = cluster.world.pods
+    pinned = pods.deployments[0]
+    pinned.node_name, pinned.surges = "worker-1", surges
+    for pod in pods.of(pinned):
+        pod.node = "worker-1"
+    with anyio.fail_after(600):
+        ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
+    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    evicted = [c for c in cluster.world.changes if c.verb == "evict" and pinned.name in c.target]
+    assert len(evicted) == pinned.replicas
 
 
 @virtual

@@ -124,9 +124,13 @@ class _Drain:
                 await self.subscription.wait(self._until_due(pods, moved + patience))
 
     def _stays(self, p: Pod) -> bool:
-        """Return whether the pod is left here: also one that tolerates the cordon and has come
-        since the drain began, for its successor would come here too."""
-        return p.stays_on_node or (p.tolerant and bool(self.seen) and p.uid not in self.seen)
+        """Return whether the drain leaves the pod on the node.
+
+        That includes a replacement pod that bypassed the cordon, with a toleration or with
+        `nodeName` in its template, because its own replacement would start here too.
+        """
+        bypasses = p.tolerant or (self.comes_back and self.order.of(p).pinned)
+        return p.stays_on_node or (bypasses and bool(self.seen) and p.uid not in self.seen)
 
     def _stalled(self, pods: list[Pod], patience: float, told: str) -> str:
         if guarded := [p for p in pods if self.order.waits_for_operator(p) and not p.terminating]:

@@ -47,6 +47,7 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
     resolutions: tuple[Resolution, ...] = ()
     budgets: tuple[str, ...] = ()
     ready: int = LAST_READY
+    pinned: bool = False
 
     @property
     def object(self) -> str:
@@ -162,6 +163,7 @@ def _turns(
                 *((f"image pulls from {r}", pace.pulls) for r in w.registries),
             ),
             resolutions=w.resolutions,
+            pinned=w.pinned,
             budgets=tuple(b.partition("/")[2] for b in w.budgets),
         )
         for w in made.workloads

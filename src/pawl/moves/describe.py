@@ -53,6 +53,7 @@ def described(leaving: Leaving, d: Decision, around: Surroundings, times: Times)
         spread=tuple(f"{s.key} ±{s.max_skew}" for s in c.shape.spread),
         providers=tuple(leaving.providers[key]),
         registries=tuple(sorted({registry_of(i) for i in c.shape.images})),
+        pinned=bool(c.pinned),
     )
 
 

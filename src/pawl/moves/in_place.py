@@ -28,8 +28,8 @@ def node_bound_obstacles(
                 code="W104",
                 workload=key,
                 message=f"sets nodeName: {controller.pinned} in its pod template, so its "
-                "replacement pod starts on the cordoned node and the run pauses.",
-                remedy="Use a nodeSelector instead, or scale it to zero for the upgrade.",
+                "replacement pod starts on the cordoned node and runs during the kubelet upgrade.",
+                remedy="To keep it off the node during the upgrade, use a nodeSelector instead.",
                 severity=Severity.WARNING,
             )
             continue

@@ -65,6 +65,8 @@ class WorkloadPlan(Part, frozen=True, kw_only=True):
     providers: tuple[str, ...]
     registries: tuple[str, ...] = ()
     """Where its images come from."""
+    pinned: bool = False
+    """Whether its pod template sets `nodeName`, which bypasses the scheduler and the cordon."""
 
 
 class Wave(Part, frozen=True, kw_only=True):

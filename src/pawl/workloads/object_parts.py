@@ -13,7 +13,7 @@ from msgspec import field
 
 from pawl.workloads.facts import Requirement, Selector
 from pawl.workloads.kinds import qualified
-from pawl.workloads.owners import is_custom
+from pawl.workloads.owners import PARENT_POD, is_custom
 
 
 class Api(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
@@ -28,7 +28,8 @@ class OwnerPart(Api, frozen=True, kw_only=True):
 
     @property
     def kind(self) -> str:
-        return qualified(self.named, self.api_version)
+        kind = qualified(self.named, self.api_version)
+        return PARENT_POD if kind == "Pod" else kind
 
 
 class BriefMeta(Api, frozen=True, kw_only=True):

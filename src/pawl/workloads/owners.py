@@ -15,11 +15,15 @@ BUILT_IN = (
     "ReplicationController",
 )  # fmt: skip
 """The workload controllers whose behavior pawl knows."""
+PARENT_POD = "ParentPod"
+"""The kind of a pod that controls other pods, such as a Spark driver or a KubeVirt launcher. The
+kind "Pod" is reserved for pods without a controller."""
 
 
 def is_custom(kind: str) -> bool:
     """Return whether an owner of this kind is a custom resource, which an operator reconciles."""
-    return kind not in ("", "Node", "Pod", "Namespace", "ConfigMap", "Secret", "Service", *BUILT_IN)
+    core = ("Node", PARENT_POD, "Namespace", "ConfigMap", "Secret", "Service")
+    return kind not in ("", *core, *BUILT_IN)
 
 
 def above(kind: str, name: str, labels: Mapping[str, str] | None) -> tuple[str, str]:

@@ -15,6 +15,7 @@ from msgspec.structs import force_setattr
 
 from pawl.model.text import line
 from pawl.workloads.object_parts import Api, BriefMeta, MetaPart, SelectorPart
+from pawl.workloads.objects import StrategyPart
 from pawl.workloads.quantity import parse
 
 T = TypeVar("T")
@@ -109,6 +110,7 @@ class WorkloadSpec(Api, frozen=True, kw_only=True):
     replicas: int | None = None
     selector: SelectorPart | None = None
     template: TemplateImages = TemplateImages()
+    strategy: StrategyPart = StrategyPart()
 
     @property
     def wanted(self) -> int:

@@ -252,12 +252,23 @@ def _budgets(
         for o in objects
     }
 
+    rolling = {
+        (o.metadata.namespace, "Deployment", o.metadata.name)
+        for o in sets.get("Deployment", ())
+        if o.spec.strategy.type != "Recreate"
+    }
+
+    def replicas_of_primary(selected: Sequence[PodFact]) -> int | None:
+        """Return the number of replicas if the PDB selects only a primary, else None."""
+        if len(selected) != 1 or not names_primary(selected[0].labels):
+            return None
+        peers = [p for p in by_namespace[selected[0].namespace] if p.owner == selected[0].owner]
+        return sum(not names_primary(p.labels) for p in peers)
+
     def operator(b: BudgetPart, selected: Sequence[PodFact]) -> str:
         """Apply the rule of `pawl.moves.find_obstacles.budget_operator` to the cluster state."""
-        if len(selected) == 1 and names_primary(selected[0].labels):
-            peers = by_namespace[b.metadata.namespace]
-            if sum(p.owner == selected[0].owner for p in peers) == 1:
-                return ""
+        if replicas_of_primary(selected) == 0:
+            return ""
         of_pods = {
             "/".join(p.owner) if is_custom(p.owner[0]) else owners.get((p.namespace, *p.owner), "")
             for p in selected
@@ -269,6 +280,8 @@ def _budgets(
         selector = b.spec.selector.fact() if b.spec.selector else None
         peers = by_namespace[b.metadata.namespace]
         selected = [p for p in peers if selector is not None and selector.matches(p.labels)]
+        surges = all((p.namespace, *p.owner) in rolling for p in selected)
+        reachable = not b.sync_failed and status.desired_healthy <= status.expected_pods
         return DisruptionBudget(
             namespace=b.metadata.namespace,
             name=b.metadata.name,
@@ -282,6 +295,7 @@ def _budgets(
             sync_failed=b.sync_failed,
             selected=tuple(f"{p.namespace}/{p.name}" for p in selected),
             operator=operator(b, selected),
+            resolvable=reachable and (surges or bool(replicas_of_primary(selected))),
         )
 
     return tuple(fact(b) for b in budgets)

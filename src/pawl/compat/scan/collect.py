@@ -134,9 +134,17 @@ class Collector:
             )
             for group, found in self._last.items()
         ]
+        # The message of an unavailable APIService names its Service. A workload with the same name
+        # is its backend, so the two findings have one cause.
+        dead = [f.message.split() for f in self._found.values() if f.rule == "apiservice-dead"]
+        distinct = [
+            f
+            for f in self._found.values()
+            if f.rule != "PAWL-W003" or not any(f"{f.namespace}/{f.name}" in w for w in dead)
+        ]
         return tuple(
             sorted(
-                (*self._found.values(), *rest),
+                (*distinct, *rest),
                 key=lambda f: (f.severity.rank, _GRADES[f.grade], f.path, f.line, f.rule),
             )
         )

@@ -350,6 +350,8 @@ class DisruptionBudget(Fact, frozen=True, kw_only=True):
     """Whether the controller has computed the numbers at all."""
     operator: str = ""
     """The custom resource ("Kind/name") whose operator can open the PDB during a drain, or ""."""
+    resolvable: bool = False
+    """Whether a surge or a switchover is likely to open the PDB. The drain forecast decides."""
 
 
 class Workload(Fact, frozen=True, kw_only=True):

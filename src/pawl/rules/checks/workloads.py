@@ -74,6 +74,14 @@ def budgets(facts: Facts) -> Iterator[Finding]:
                 RETRY_REMEDY,
                 warn=True,
             )
+        elif b.resolvable and never_allows(b) and facts.moves is None:
+            yield finding(
+                "W001",
+                subject,
+                "allows no eviction until another pod is Ready or becomes the primary.",
+                "Run `pawl workloads` to check that a surge or a switchover resolves it.",
+                warn=True,
+            )
         elif b.sync_failed and never_allows(b):
             yield finding(
                 "W001",

@@ -81,7 +81,8 @@ class Deployment:
     `by_hash`: a Service selects by the template hash, so that no pod can be released. `budgets`:
     how many of that kind select its pods. `most`: what its autoscaler goes up to, 0 for none.
     `starts` and `ends`: seconds that a pod of it takes for either. `tolerant`: its pods go to
-    closed nodes too. `volume_node`: the node that holds its local volume, if it has one."""
+    closed nodes too. `volume_node`: the node that holds its local volume, if it has one.
+    `node_name`: the `nodeName` of its pod template."""
 
     namespace: str
     name: str
@@ -98,6 +99,7 @@ class Deployment:
     ends: float = POD_END
     tolerant: bool = False
     volume_node: str = ""
+    node_name: str = ""
     revision: int = 0
     lent: dict[str, str] = field(default_factory=dict)
     """What pawl has loosened, and what stood there before."""
@@ -240,10 +242,9 @@ class SimPods:
         return [p for p in self.pods.values() if p.owner == owner and p.namespace == namespace]
 
     def _make(self, deployment: Deployment) -> None:
-        takes = self.alive if deployment.tolerant else self.open
-        open_nodes = [
-            n for n in self.nodes.values() if takes(n) and deployment.volume_node in ("", n.name)
-        ]
+        takes = self.alive if deployment.tolerant or deployment.node_name else self.open
+        required = deployment.node_name or deployment.volume_node
+        open_nodes = [n for n in self.nodes.values() if takes(n) and required in ("", n.name)]
         if not open_nodes or self.full:
             return
         load = {n.name: 0 for n in open_nodes}

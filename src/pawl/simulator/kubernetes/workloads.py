@@ -48,6 +48,7 @@ def workload_facts(world: World) -> Workloads:
             strategy="RollingUpdate" if d.surges else "Recreate",
             max_surge="0" if d.stiff else "",
             claims=(d.name,) if d.volume_node else (),
+            pinned=d.node_name,
             shape=shape,
         )
         for d in pods.deployments
