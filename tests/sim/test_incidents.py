@@ -159,3 +159,40 @@ async def test_report_of_a_kubeadm_upgrade_ends_with_the_remaining_tasks() -> No
     assert tasks.startswith("What you still have to do")
     assert "package repository on each host at v1.37" in tasks
     assert "etcd snapshot" in tasks
+
+
+@virtual
+async def test_kubelet_rollback_is_not_verified_by_a_stale_node_status() -> None:
+    cluster = simulated(workers=1, etcd_version="3.6.14", kubernetes="1.36.0")
+    cluster.world.crashing |= {("kubelet", "1.37.0"), ("kubelet", "1.36.0")}
+    plan = planned(cluster, Target(kubernetes="1.37.0"))
+    ended = await drive(cluster, plan)
+    assert "The rollback to 1.36.0 failed" in ended.why
+    assert ("failed rollback", "kubelet on worker-1") in kinds(report_of(cluster, plan))
+    assert cluster.world.nodes["worker-1"].unschedulable
+
+
+@virtual
+async def test_restarted_api_server_counts_as_out_of_service_until_it_is_in_the_balancer() -> None:
+    cluster = simulated(workers=1, kubeadm=True, etcd_version="3.6.14")
+    cluster.world.on(
+        "after", "stop", "cp-2/etcd", lambda w: w.crashing.add(("etcd@cp-2", "3.6.14"))
+    )
+    plan = planned(cluster, Target(kubernetes="1.37.0"))
+    ended = await drive(cluster, plan)
+    redundancy = report_of(cluster, plan).redundancy
+    assert redundancy
+    last = [o for o in redundancy.outages if o.component == "kube-apiserver"][-1]
+    assert (last.host, last.until) == ("cp-2", pytest.approx(ended.at, abs=1))
+
+
+@virtual
+async def test_host_that_stays_unreachable_is_the_first_remaining_task() -> None:
+    cluster = SimCluster(elections=None, workers=1, policy=replace(POLICY, recovery_timeout=20.0))
+    cluster.world.on("after", "stop", "cp-1/kube-apiserver", lambda w: w.reboot("cp-1", 9000.0))
+    plan = planned(cluster, Target(kubernetes="1.37.0"))
+    ended = await drive(cluster, plan)
+    assert ended.why.splitlines()[0].endswith("pawl resume.")
+    report = report_of(cluster, plan)
+    assert "left out of service" not in report.verdict.sentence
+    assert report.follow_ups[0].startswith("Restore SSH access to host cp-1.")

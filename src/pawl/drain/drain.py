@@ -387,6 +387,8 @@ class _Drain:
 
     def _start_move(self, p: Pod, own: WorkloadDrain, owner: str, ready: int) -> None:
         self.moves[p.uid] = (p.namespace, owner, ready)
+        if own.pinned and self.comes_back:
+            self.ctx.drains.invariants.pinned.add((p.namespace, p.controller))
         self.ctx.drains.throttle.begin(
             p.uid,
             PodStart(

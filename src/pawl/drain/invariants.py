@@ -1,6 +1,6 @@
 """Invariants of moving pods, looked at on every change; a breach pauses the run within that event.
 
-    no pod lands on a node that is closed, unless it tolerates that
+    no pod lands on a node that is closed, unless it tolerates that or its template names the node
     Ready pods of a workload that surges are never fewer than when its surge began
     a node that was Ready stays Ready, unless pawl works on it
     the nodes that stay have room for what still has to move there
@@ -62,6 +62,8 @@ class DrainInvariants:
         """Closed nodes, and since when that is known."""
         self._old: set[str] = set()
         """UIDs that are no news on a closed node."""
+        self.pinned: set[Key] = set()
+        """Controllers whose pod template sets `nodeName`. Their pods bypass a cordon."""
         self._ready: set[str] = set()
         self._lost: dict[str, float] = {}
         """Nodes that were Ready and are not any more, and since when."""
@@ -127,7 +129,8 @@ class DrainInvariants:
             self._pause(f"Node {node} was Ready and is not any more. Look at it.")
 
     def _landed(self, pod: Pod) -> None:
-        if not pod.node or pod.uid in self._old or pod.tolerant:
+        bypasses = pod.tolerant or (pod.namespace, pod.controller) in self.pinned
+        if not pod.node or pod.uid in self._old or bypasses:
             return
         since = self._closed.get(pod.node)
         self._old.add(pod.uid)

@@ -11,6 +11,7 @@ from pawl.model.plural import counted, some
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.similar_findings import merge_similar
 from pawl.model.version import Minor
+from pawl.report.incidents import incidents
 from pawl.report.ledger import LedgerRow
 
 LASTING_WARNINGS = {
@@ -36,9 +37,17 @@ def follow_ups(
         layout: How the components are installed, which determines where versions are recorded.
         completed: Whether every step of the plan has completed.
     """
-    tasks = [] if completed else [_next_command(events)]
+    tasks = [
+        f"Restore SSH access to host {i.subject}. It was still unreachable when the run ended."
+        for i in incidents(events)
+        if i.kind == "lost host" and i.until is None
+    ]
+    if not completed:
+        tasks.append(_next_command(events))
     if open_changes := [f"{c.what} {c.target}" for c in changes if c.given_back is None]:
-        tasks.append(f"Revert the temporary changes that remain: {some(open_changes, 5)}.")
+        task = f"Revert the temporary changes that remain: {some(open_changes, 5)}."
+        resumable = not completed and not _aborted(events)
+        tasks.append(f"{task} `pawl resume` or `pawl abort` does that." if resumable else task)
     tasks += [
         f"Node {e.node} is still cordoned and was not upgraded. Fix its drain, then plan again."
         for e in events
@@ -57,9 +66,13 @@ def follow_ups(
     return tuple(tasks)
 
 
-def _next_command(events: Sequence[AnyEvent]) -> str:
+def _aborted(events: Sequence[AnyEvent]) -> bool:
     ends = [e for e in events if isinstance(e, RunEnded)]
-    if ends and ends[-1].outcome == "aborted":
+    return bool(ends) and ends[-1].outcome == "aborted"
+
+
+def _next_command(events: Sequence[AnyEvent]) -> str:
+    if _aborted(events):
         return "The run was aborted. Check the versions with `pawl status`, then make a new plan."
     return "Finish the run with `pawl resume`, or review the rollback with `pawl rollback`."
 

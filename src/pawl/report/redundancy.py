@@ -111,7 +111,7 @@ def _planned(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
             if component in (ETCD, API_SERVER):
                 out.setdefault((host, component), event)
         for (host, component), cause in list(out.items()):
-            if _restores(event, cause.step, host, component):
+            if _restores(event, cause, host, component):
                 del out[host, component]
                 yield Outage(
                     component=component, host=host, at=cause.at, seconds=event.at - cause.at
@@ -120,13 +120,14 @@ def _planned(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
         yield Outage(component=component, host=host, at=cause.at, seconds=end - cause.at)
 
 
-def _restores(event: AnyEvent, step: str, host: str, component: str) -> bool:
-    """Return whether the event shows that the component, which `step` took out, is back."""
+def _restores(event: AnyEvent, cause: journal.EffectIntended, host: str, component: str) -> bool:
+    """Return whether the event shows that the component, which `cause` took out, is back."""
     if isinstance(event, journal.StepDone):
-        return event.step == step
+        return event.step == cause.step
     if isinstance(event, journal.EffectDone):
-        rejoined = (event.effect, event.target) == ("enable-balancer", host)
-        return rejoined or (event.effect, event.target) == ("revive", f"{host}/{component}")
+        if cause.effect == "drain-balancer":  # restarting it does not return it to the balancer
+            return (event.effect, event.target) == ("enable-balancer", host)
+        return (event.effect, event.target) == ("revive", f"{host}/{component}")
     return any(r.host == host and not r.error for r in kept([event], Rollback.EVIDENCE, Rollback))
 
 

@@ -40,6 +40,8 @@ HOST_EVERY = 1.0
 itself. A reading takes about 0.1 s of the host's processors, which the start needs (measured)."""
 TURNS = 12
 """More than the five states need; a state that keeps coming back is somebody else's doing."""
+KUBELET_POLLS = 6
+"""Polls, one second apart, in which a kubelet must be up after a rollback."""
 
 
 async def nothing() -> None:
@@ -140,6 +142,28 @@ async def _until_healthy(ctx: Context, swap: Swap, healthy: Why, host: Host) -> 
         stop=fell(host, swap.component),
         parts=swap.parts,
         hosts_every=HOST_EVERY if swap.parts else 0.0,
+    )
+
+
+async def _until_kubelet_stays_up(ctx: Context, swap: Swap, host: Host) -> None:
+    """Wait until the kubelet of a rollback has stayed up; `host` is as before its start.
+
+    The Node object cannot prove this. It keeps the old version and the Ready condition for about 50
+    seconds after the last heartbeat, even if no kubelet has run since.
+    """
+
+    def why(state: ClusterState) -> str:
+        up = state.installed(swap.host, "kubelet").state == "up"
+        return "" if up else f"kubelet on {swap.host} is not running yet."
+
+    await ctx.until(
+        why,
+        swap.host,
+        seconds=swap.seconds,
+        times=KUBELET_POLLS,
+        every=1.0,
+        stop=fell(host, "kubelet"),
+        parts=HOSTS,
     )
 
 
@@ -269,6 +293,8 @@ async def _go_back(ctx: Context, swap: Swap, cause: Late) -> None:
         await set_flags(ctx, host, swap.component, swap.flags_before)
         await start(ctx, swap.host, swap.component)
         await _until_healthy(ctx, swap, back, host)
+        if swap.component == "kubelet":
+            await _until_kubelet_stays_up(ctx, swap, host)
     except Temporary:
         raise
     except (StepFailed, Unreachable) as error:

@@ -58,10 +58,10 @@ async def diagnose(
 
 
 def with_notes(message: str, *notes: str) -> str:
-    """Add notes to a run's final message, so that a next action remains its last line."""
+    """Add each note to a run's final message as a line. A next action remains the last line."""
     report, marker, action = message.rpartition(NEXT_ACTION)
     if not marker:
-        return " ".join(filter(None, (message, *notes)))
+        return "\n".join(filter(None, (message, *notes)))
     return "\n".join(filter(None, (report, *notes))) + marker + action
 
 
