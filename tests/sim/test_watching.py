@@ -137,8 +137,8 @@ async def test_drain_evicts_a_pod_with_node_name_in_its_template_once(surges: bo
     with anyio.fail_after(600):
         ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    evicted = [c for c in cluster.world.changes if c.verb == "evict" and pinned.name in c.target]
-    assert len(evicted) == pinned.replicas
+    evicted = [c.target for c in cluster.world.changes if c.verb == "evict"]
+    assert sum(pods.names[uid].startswith(pinned.name) for uid in evicted) == pinned.replicas
 
 
 @virtual

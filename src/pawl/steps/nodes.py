@@ -119,8 +119,10 @@ async def swap_node(action: SwapNode, ctx: Context) -> str:
 def is_unchanged(action: SwapNode, state: ClusterState) -> bool:
     """Return whether the node still runs its old kubelet and all of its static pods."""
     host = action.on(state)
-    running = all(state.installed(host, name).up for name in ("kubelet", *action.restarts))
-    return running and state.installed(host, "kubelet").runs != action.target
+    kubelet = state.installed(host, "kubelet")
+    # A kubelet in a crash loop is "starting", which `up` would accept.
+    running = kubelet.state == "up" and all(state.installed(host, n).up for n in action.restarts)
+    return running and kubelet.runs != action.target
 
 
 async def uncordon_after_failure(
