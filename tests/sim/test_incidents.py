@@ -10,10 +10,11 @@ from harness import RUN, UP, Crash, Watch, drive, nodes_planned, planned, virtua
 from msgspec.structs import replace
 
 from pawl.cli.tabular import document
-from pawl.model.events import Paused, Resumed, StepFailed
+from pawl.model.events import Paused, Resumed, StepFailed, StepStarted, Waiting
 from pawl.model.plan import Plan, Target
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.report import evidence, html, markdown
+from pawl.report.incidents import incidents
 from pawl.report.measured import measure
 from pawl.report.report import Report, build, window
 from pawl.simulator.cluster import SimCluster
@@ -196,3 +197,15 @@ async def test_host_that_stays_unreachable_is_the_first_remaining_task() -> None
     report = report_of(cluster, plan)
     assert "left out of service" not in report.verdict.sentence
     assert report.follow_ups[0].startswith("Restore SSH access to host cp-1.")
+
+
+@pytest.mark.parametrize(("healthy_at", "expected"), [(2.0, []), (40.0, [40.0])])
+def test_wait_for_a_window_does_not_extend_a_health_wait(
+    healthy_at: float, expected: list[float]
+) -> None:
+    events = [
+        Waiting(at=0.0, run=RUN, step="a", why="etcd lags.", trouble=True),
+        Waiting(at=healthy_at, run=RUN, step="a", why="The window is closed."),
+        StepStarted(at=3600.0, run=RUN, step="a", attempt=1),
+    ]
+    assert [incident.until for incident in incidents(events)] == expected

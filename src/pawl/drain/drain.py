@@ -120,7 +120,7 @@ class _Drain:
                 if not pods:
                     patience = max(patience, ctx.drains.pace.last_ready_timeout)
                 if ctx.now() - moved >= patience:
-                    raise Stalled(self._stalled(pods, patience, told))
+                    raise Stalled(self._stalled(pods, patience, told.rstrip(".")))
                 await self.subscription.wait(self._until_due(pods, moved + patience))
 
     def _stays(self, p: Pod) -> bool:
@@ -136,7 +136,7 @@ class _Drain:
         if guarded := [p for p in pods if self.order.waits_for_operator(p) and not p.terminating]:
             budgets = {f"{p.namespace}/{b}" for p in guarded for b in self.order.of(p).budgets}
             return (
-                f"The drain of {self.node} timed out after {patience:.0f} s: {told.rstrip('.')}. "
+                f"The drain of {self.node} timed out after {patience:.0f} s: {told}. "
                 f"Check why the operator has not opened PodDisruptionBudget {some(sorted(budgets))}"
                 ", then run `pawl resume`."
             )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Literal
 
 import msgspec
@@ -83,9 +84,7 @@ def _of_steps(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 detail=event.why,
             )
         elif isinstance(event, journal.Waiting) and event.trouble and event.at >= waited_until:
-            ended = _next(
-                events, index, lambda e: isinstance(e, journal.StepStarted | journal.RunEnded)
-            )
+            ended = _next(events, index, partial(_ends_health_wait, event.step))
             waited_until = events[-1].at if ended is None else ended
             if waited_until - event.at >= HEALTH_WAIT:
                 yield Incident(
@@ -104,6 +103,13 @@ def _of_steps(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 subject=f"{rollback.component} on {rollback.host}",
                 detail=f"Automatic rollback to {rollback.version}. {outcome}",
             )
+
+
+def _ends_health_wait(step: str, event: AnyEvent) -> bool:
+    """Return whether the event shows that `step` no longer waits for cluster health."""
+    if isinstance(event, journal.Waiting):  # for example for an approval or a maintenance window
+        return event.step == step and not event.trouble
+    return isinstance(event, journal.StepStarted | journal.Paused | journal.RunEnded)
 
 
 def _completion(events: Sequence[AnyEvent], index: int, step: str) -> float | None:

@@ -398,7 +398,7 @@ def _opening(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Inciden
         case "not finished":
             ending = f"The run has not finished. {why}"
         case "failed":
-            ending = f"The run stopped: {why or 'no reason was recorded.'}"
+            ending = f"The run stopped: {why.rstrip('.') or 'no reason was recorded'}."
     return f"{ending} It had {summary(unplanned)}. So far:" if unplanned else f"{ending} So far:"
 
 
