@@ -74,12 +74,23 @@ def download_serving(tmp: Path, stack: ExitStack) -> Source:
     kubernetes = stack.enter_context(release_place(tmp / "k"))
     etcd = stack.enter_context(release_place(tmp / "e"))
     reach = Reach(tmp / "reach.json")
-    return OfficialRelease(reach, kubernetes=kubernetes, etcd=etcd, known=sums)
+    return OfficialRelease(
+        reach,
+        kubernetes=kubernetes,
+        etcd=etcd,
+        known=sums,
+        origins={"kubernetes": kubernetes, "etcd": etcd},
+    )
 
 
 def download_unreachable(tmp: Path) -> Source:
     place = closed_port()
-    return OfficialRelease(Reach(tmp / "reach.json"), kubernetes=place, etcd=place)
+    return OfficialRelease(
+        Reach(tmp / "reach.json"),
+        kubernetes=place,
+        etcd=place,
+        origins={"kubernetes": place, "etcd": place},
+    )
 
 
 def download_tampered(tmp: Path, stack: ExitStack) -> Source:
@@ -140,6 +151,7 @@ def test_serves_every_binary_of_what_was_asked_and_no_more(
         c.name: set(c.binaries) for c in expand(component)
     }
     for part in expand(component):
+        assert provided[part.name].verified_by
         for name, path in provided[part.name].items():
             check_identity(name, path, Version.parse(HAS))
 

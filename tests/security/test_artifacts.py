@@ -7,6 +7,7 @@ import datetime
 import hashlib
 import io
 import os
+import shutil
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -25,13 +26,14 @@ from pawl.adapters.artifacts.catalog import Platform, expand
 from pawl.adapters.artifacts.download import OfficialRelease
 from pawl.adapters.artifacts.local import LocalDirectory
 from pawl.adapters.artifacts.resolver import CACHE, Resolver
-from pawl.adapters.artifacts.source import Source
+from pawl.adapters.artifacts.source import Files, Provided, Source
 from pawl.adapters.artifacts.unreachable import Reach
 from pawl.compat.knowledge.checksums import Sums
 from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
 from support_releases import (
     Quiet,
+    closed_port,
     known,
     program,
     publish_archive,
@@ -138,13 +140,15 @@ def fetched(tmp_path: Path, source: Source, component: str = "kubelet") -> bytes
     return artifact.file(expand(component)[0].binaries[0]).path.read_bytes()
 
 
-def official(tmp_path: Path, address: str, *sums: Sums) -> OfficialRelease:
+def official(tmp_path: Path, address: str, *sums: Sums, origin: str = "") -> OfficialRelease:
+    """Return a source with a mirror at `address`. By default, upstream is unreachable."""
     return OfficialRelease(
         Reach(tmp_path / "reach"),
         kubernetes=address,
         etcd=address,
         known=known(*sums),
         trusted=(AUTHORITY.certificate,),
+        origins=dict.fromkeys(("kubernetes", "etcd"), origin or closed_port()),
     )
 
 
@@ -227,6 +231,57 @@ def test_etcd_without_a_known_checksum_is_refused_with_the_ways_out(
     assert fetched(tmp_path, official(tmp_path, place[1], release), "etcd")
 
 
+def publish_with_checksum_file(directory: Path, component: str) -> Path:
+    """Publish an unsigned release with its checksum file, and return the file to download."""
+    if component == "kubelet":
+        put(directory, KUBELET)
+        return next(directory.rglob("kubelet"))
+    publish_archive(directory, "etcd", V, PLATFORM)
+    write_sums(directory / f"v{V}")
+    return next(directory.rglob("*.tar.gz"))
+
+
+@pytest.mark.parametrize("component", ["etcd", "kubelet"])
+def test_new_patch_is_verified_by_the_upstream_checksum_file(
+    tmp_path: Path, place: tuple[Path, str], component: str
+) -> None:
+    publish_with_checksum_file(place[0], component)
+    shutil.copytree(place[0], tmp_path / "origin")
+    cache = Cache(tmp_path / "cache")
+    with release_place(tmp_path / "origin") as origin:
+        source = official(tmp_path, place[1], origin=origin)
+        anyio.run(Resolver(cache, (source,), max_bytes=1 << 30).fetch, component, V)
+    cached = anyio.run(Resolver(cache, (CACHE,), max_bytes=1 << 30).fetch, component, V)
+    assert cached.verified_by == f"the upstream checksum file at {origin}"
+
+
+@pytest.mark.parametrize("component", ["etcd", "kubelet"])
+def test_checksum_file_of_a_mirror_is_not_trusted(
+    tmp_path: Path, place: tuple[Path, str], component: str
+) -> None:
+    publish_with_checksum_file(tmp_path / "origin", component)
+    forged = publish_with_checksum_file(place[0], component)
+    forged.write_bytes(forged.read_bytes() + b"\0")
+    digest = hashlib.sha256(forged.read_bytes()).hexdigest()
+    forged.with_name("SHA256SUMS").write_text(f"{digest}  {forged.name}\n")
+    forged.with_name(f"{forged.name}.sha256").write_text(digest)
+    with pytest.raises(ArtifactError, match=r"knows no checksum.*cannot be reached"):
+        fetched(tmp_path, official(tmp_path, place[1]), component)
+    with (
+        release_place(tmp_path / "origin") as origin,
+        pytest.raises(ArtifactError, match="is not what its project released"),
+    ):
+        fetched(tmp_path, official(tmp_path, place[1], origin=origin), component)
+
+
+def test_upstream_checksum_file_does_not_excuse_a_bad_signature(
+    tmp_path: Path, place: tuple[Path, str]
+) -> None:
+    put(place[0], KUBELET, *Authority().signs(KUBELET))
+    with pytest.raises(ArtifactError, match="not from Sigstore"):
+        fetched(tmp_path, official(tmp_path, place[1], origin=place[1]))
+
+
 def test_a_server_archive_serves_all_of_its_release(
     tmp_path: Path, place: tuple[Path, str]
 ) -> None:
@@ -290,8 +345,8 @@ def test_what_was_built_here_is_no_release(tmp_path: Path) -> None:
     class Builder:
         name, place = "build", "Go modules"
 
-        async def provide(self, _: object, into: Path, *__: object) -> dict[str, dict[str, Path]]:
-            return {"kubelet": write_programs(into, ["kubelet"], V)}
+        async def provide(self, _: object, into: Path, *__: object) -> Provided:
+            return {"kubelet": Files(write_programs(into, ["kubelet"], V), "a build")}
 
     assert "build" not in ArtifactsConfig().sources
     assert "build" in LAB_ARTIFACTS.sources

@@ -15,7 +15,7 @@ from pawl.adapters.artifacts.factory import artifact_store, cache_home
 from pawl.adapters.artifacts.gobuild import GoModules
 from pawl.adapters.artifacts.local import LocalDirectory
 from pawl.adapters.artifacts.resolver import CACHE, Resolver
-from pawl.adapters.artifacts.source import GivesWay, Provided, Request, Source
+from pawl.adapters.artifacts.source import Files, GivesWay, Provided, Request, Source
 from pawl.adapters.artifacts.transfer import REACH_WITHIN
 from pawl.adapters.artifacts.unreachable import REMEMBERED, Reach
 from pawl.model.errors import ArtifactError, ConfigError
@@ -68,7 +68,9 @@ class Shelf:
         self.platforms.append(request.platform)
         await anyio.sleep(self._wait)
         served = {
-            c.name: write_programs(into, c.binaries, self._says or str(request.version))
+            c.name: Files(
+                write_programs(into, c.binaries, self._says or str(request.version)), "test"
+            )
             for c in request.components
             if c.name in self._components
         }

@@ -117,6 +117,7 @@ async def _released(
                 component=component,
                 version=version,
                 files=files,
+                verified_by=artifact.verified_by,
                 hosts=tuple(sorted(names)) if several else (),
                 processor=kind if several else msgspec.UNSET,
             )

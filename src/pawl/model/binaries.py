@@ -27,6 +27,8 @@ class Binaries(msgspec.Struct, frozen=True, kw_only=True):
     processor: str | msgspec.UnsetType = msgspec.UNSET
     """Where the plan's hosts have several: then these files are installed on `hosts`, which have
     this one."""
+    verified_by: str = ""
+    """How the planning machine verified a release that is installed. It is only displayed."""
 
     @property
     def released(self) -> bool:

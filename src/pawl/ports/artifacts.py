@@ -36,6 +36,8 @@ class Artifact(msgspec.Struct, frozen=True, kw_only=True):
     version: Version
     files: tuple[ArtifactFile, ...]
     source: str
+    verified_by: str = ""
+    """What the files were verified against when they entered the cache, as a noun phrase."""
 
     def file(self, name: str) -> ArtifactFile:
         for candidate in self.files:

@@ -357,7 +357,13 @@ class SimArtifacts(SimPort):
             for name, sha256 in world.release(component, str(version), processor).items()
         )
         at = version if isinstance(version, Version) else Version.parse(version)
-        return Artifact(component=component, version=at, files=files, source="simulated")
+        return Artifact(
+            component=component,
+            version=at,
+            files=files,
+            source="simulated",
+            verified_by="the simulator",
+        )
 
     async def held(self, component: str) -> tuple[Version, ...]:
         return ()

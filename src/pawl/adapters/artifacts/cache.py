@@ -49,7 +49,9 @@ class Held(msgspec.Struct, frozen=True):
     size: int
 
 
-class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class Entry(
+    msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
+):
     """The index entry of one artefact. `stored` is seconds since the epoch."""
 
     component: str
@@ -58,6 +60,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     files: dict[str, Held]
     source: str
     stored: float
+    verified_by: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +122,11 @@ class Cache:
         now = self._clock()
         os.utime(path, (now, now))
         return Artifact(
-            component=component, version=version, files=tuple(files), source=entry.source
+            component=component,
+            version=version,
+            files=tuple(files),
+            source=entry.source,
+            verified_by=entry.verified_by or "an earlier pawl, which did not record the method",
         )
 
     def store(
@@ -129,6 +136,7 @@ class Cache:
         platform: Platform,
         files: Mapping[str, Path],
         source: str,
+        verified_by: str = "",
     ) -> Artifact:
         """Copy `files` (binary name to path) in and index them. Existing objects are healed."""
         self.prepare()
@@ -156,6 +164,7 @@ class Cache:
             files=held,
             source=source,
             stored=self._clock(),
+            verified_by=verified_by,
         )
         path = self._entry_path(component, str(version), str(platform))
         with self._lock():

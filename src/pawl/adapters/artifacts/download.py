@@ -1,15 +1,16 @@
-"""The official releases. What the place itself says of its files counts for nothing.
+"""Download the official releases, from upstream or from a mirror.
 
-A file is taken only when one of these holds, in this order:
-- its SHA-256 is the one that came with pawl (`pawl.compat.knowledge.checksums`);
-- it lies in the release's archive, whose checksum came with pawl;
-- Kubernetes' release process signed it (`signature`), and it tells which release it is of: so for
-  releases that are newer than this pawl.
+pawl accepts a file on the first of these that is available:
+- a checksum of the file or its archive in the release data (`pawl.compat.knowledge.checksums`);
+- a signature by the Kubernetes release process (`signature`);
+- the checksum file on the project's own site, over HTTPS. A mirror's copy of that file is never
+  used, because an attacker who can replace the binary can replace it too.
 """
 
 from __future__ import annotations
 
 import tarfile
+from collections.abc import Mapping
 from pathlib import Path
 
 import anyio
@@ -18,8 +19,15 @@ from cryptography import x509
 from pawl.adapters.artifacts import signature
 from pawl.adapters.artifacts.catalog import BUNDLES, Component, expand
 from pawl.adapters.artifacts.identity import check_identity
-from pawl.adapters.artifacts.local import Known
-from pawl.adapters.artifacts.source import WAYS_OUT, GivesWay, Provided, Request
+from pawl.adapters.artifacts.local import Known, parse_sums
+from pawl.adapters.artifacts.source import (
+    RELEASE_DATA,
+    WAYS_OUT,
+    Files,
+    GivesWay,
+    Provided,
+    Request,
+)
 from pawl.adapters.artifacts.transfer import REACH_WITHIN, Absent, Transfer, connected
 from pawl.adapters.artifacts.unreachable import Reach
 from pawl.adapters.pages import on_tls
@@ -29,6 +37,8 @@ from pawl.ports.artifacts import ArtifactProgress, Report
 
 KUBERNETES_RELEASES = "https://dl.k8s.io"
 ETCD_RELEASES = "https://github.com/etcd-io/etcd/releases/download"
+ORIGINS: Mapping[str, str] = {"kubernetes": KUBERNETES_RELEASES, "etcd": ETCD_RELEASES}
+"""The only sites whose checksum files pawl trusts. No setting changes them."""
 
 
 class OfficialRelease:
@@ -46,7 +56,9 @@ class OfficialRelease:
         known: Known = published,
         trusted: tuple[x509.Certificate, ...] | None = None,
         within: float = REACH_WITHIN,
+        origins: Mapping[str, str] = ORIGINS,
     ) -> None:
+        self._origins = origins
         self._reach = reach
         self._within = within
         self._known = known
@@ -69,31 +81,37 @@ class OfficialRelease:
         async with connected() as client:
             fetch = Transfer(client, self._reach, base, into, report, self._within)
             if sums is not None and sums.archive:
-                return await _archive(fetch, request, sums.archive)
-            if request.project == "etcd":
-                raise GivesWay(
-                    f"etcd signs no binaries, and pawl knows no checksum of {request}: {WAYS_OUT}"
+                return await _archive(fetch, request, sums.archive, RELEASE_DATA)
+            site = self._origins[request.project]
+            origin = Transfer(client, self._reach, site, into, report, self._within)
+            if request.project == "etcd":  # etcd does not sign its archives
+                name = f"etcd-v{request.version}-{request.platform}.tar.gz"
+                digest = await _upstream_checksum(
+                    origin, f"v{request.version}/SHA256SUMS", name, request
                 )
+                return await _archive(fetch, request, f"sha256:{digest}", _checksum_file(origin))
             known = sums.binaries if sums is not None else {}
-            return {
-                component.name: {
-                    name: await self._binary(fetch, request, name, known.get(name, ""))
-                    for name in component.binaries
-                }
-                for component in request.components
+            return {  # each Kubernetes component has one binary, of the same name
+                c.name: await self._binary(fetch, origin, request, c.name, known.get(c.name, ""))
+                for c in request.components
             }
 
-    async def _binary(self, fetch: Transfer, request: Request, name: str, known: str) -> Path:
+    async def _binary(
+        self, fetch: Transfer, origin: Transfer, request: Request, name: str, known: str
+    ) -> Files:
         where = f"v{request.version}/bin/{request.platform.os}/{request.platform.arch}/{name}"
         if known:
             target, _ = await fetch.file(where, f"sha256:{known}")
-            return target
+            return Files({name: target}, RELEASE_DATA)
         try:
             proof = [await fetch.small(f"{where}.{kind}") for kind in ("sig", "cert")]
-        except Absent as error:
-            raise GivesWay(
-                f"{error}, and pawl knows no SHA-256 of {name} {request.version}: {WAYS_OUT}"
-            ) from error
+        except Absent as absent:
+            try:
+                digest = await _upstream_checksum(origin, f"{where}.sha256", name, request)
+            except GivesWay as error:
+                raise GivesWay(f"{absent}, and {error}") from error
+            target, _ = await fetch.file(where, f"sha256:{digest}")
+            return Files({name: target}, _checksum_file(origin))
         target, sha256 = await fetch.file(where)
         try:
             trusted = self._trusted if self._trusted is not None else signature.authorities()
@@ -108,10 +126,27 @@ class OfficialRelease:
                 f"kubernetes#135858). Where you know the file to be right, {WAYS_OUT}."
             ) from error
         fetch.report(ArtifactProgress(text=f"{name} {request.version}: signed by Kubernetes"))
-        return target
+        return Files({name: target}, "the signature of the Kubernetes release process")
 
 
-async def _archive(fetch: Transfer, request: Request, expected: str) -> Provided:
+async def _upstream_checksum(origin: Transfer, path: str, name: str, request: Request) -> str:
+    """Return the SHA-256 of the file `name` from an upstream checksum file, or raise GivesWay."""
+    try:
+        text = (await origin.small(path)).decode(errors="replace").strip()
+        # A NAME.sha256 file contains only the checksum.
+        if digest := parse_sums(f"{text}  {name}" if path.endswith(".sha256") else text).get(name):
+            return digest
+        problem = f"{origin.base}/{path} does not list {name}"
+    except GivesWay as error:
+        problem = str(error)
+    raise GivesWay(f"pawl knows no checksum of {request}, and {problem}: {WAYS_OUT}")
+
+
+def _checksum_file(origin: Transfer) -> str:
+    return f"the upstream checksum file at {origin.base}"
+
+
+async def _archive(fetch: Transfer, request: Request, expected: str, verified_by: str) -> Provided:
     """All binaries out of the release's archive."""
     version, platform = request.version, request.platform
     if request.project == "etcd":
@@ -126,12 +161,14 @@ async def _archive(fetch: Transfer, request: Request, expected: str) -> Provided
     components = tuple(dict.fromkeys((*request.components, *bundle)))
     served = await anyio.to_thread.run_sync(_unpack, target, folder, components, fetch.into)
     target.unlink()
-    return served
+    return {name: Files(files, verified_by) for name, files in served.items()}
 
 
-def _unpack(archive: Path, folder: str, components: tuple[Component, ...], into: Path) -> Provided:
+def _unpack(
+    archive: Path, folder: str, components: tuple[Component, ...], into: Path
+) -> dict[str, dict[str, Path]]:
     """Take exactly the wanted regular files out of the verified archive, by their full names."""
-    served: Provided = {}
+    served = {}
     wanted = {f"{folder}/{name}": name for c in components for name in c.binaries}
     found: dict[str, Path] = {}
     with tarfile.open(archive, "r|gz") as tar:  # one pass: the archive has up to 400 MB

@@ -30,7 +30,7 @@ from pawl.adapters.artifacts.gomodule import (
     upstream_modules,
 )
 from pawl.adapters.artifacts.gorun import Go, GoFailed, PackageCounter
-from pawl.adapters.artifacts.source import GivesWay, Provided, Request
+from pawl.adapters.artifacts.source import Files, GivesWay, Provided, Request
 from pawl.adapters.files import flock, remove_tree, size_of_tree, turn
 from pawl.model.errors import ArtifactError
 from pawl.ports.artifacts import ArtifactProgress, Report
@@ -154,7 +154,8 @@ class GoModules:
             raise GivesWay(f"the build failed: {error}") from error
         finally:
             remove_tree(work)
-        return {c.name: {name: made[name] for name in c.binaries} for c in request.components}
+        method = "Go's checksum database, for the source of a local build"
+        return {c.name: Files({n: made[n] for n in c.binaries}, method) for c in request.components}
 
     async def _upstream(
         self, go: Go, request: Request, report: Report

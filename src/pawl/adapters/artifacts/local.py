@@ -16,7 +16,7 @@ from pathlib import Path
 import anyio
 
 from pawl.adapters.artifacts.catalog import Component
-from pawl.adapters.artifacts.source import GivesWay, Provided, Request
+from pawl.adapters.artifacts.source import RELEASE_DATA, Files, GivesWay, Provided, Request
 from pawl.adapters.files import copy_hashed
 from pawl.compat.knowledge.checksums import Sums, published
 from pawl.model.errors import ArtifactError
@@ -62,17 +62,17 @@ class LocalDirectory:
             raise GivesWay(f"{self._directory} holds none of {request}")
         return served
 
-    def _component(self, component: Component, request: Request, into: Path) -> dict[str, Path]:
+    def _component(self, component: Component, request: Request, into: Path) -> Files | None:
         versioned = self._directory / component.name / str(request.version)
         for directory in (versioned, self._directory, self._directory / "bin"):
             files = {name: directory / name for name in component.binaries}
             if all(path.is_file() for path in files.values()):
                 return self._taken(directory, files, request, into)
-        return {}
+        return None
 
     def _taken(
         self, directory: Path, files: dict[str, Path], request: Request, into: Path
-    ) -> dict[str, Path]:
+    ) -> Files:
         """Copy the files and verify the copies, which nobody else can change afterwards.
 
         Raises ArtifactError with every file for which there is no checksum.
@@ -102,4 +102,5 @@ class LocalDirectory:
                 "; ".join(problems) + ". Nothing was taken from there. Compare each with what its "
                 f"builder told you; when it is right, write it into {sums_file}: `sha256sum NAME`."
             )
-        return copies
+        methods = {"a local SHA256SUMS file" if name in own else RELEASE_DATA for name in files}
+        return Files(copies, "; ".join(sorted(methods)))

@@ -96,7 +96,13 @@ class Resolver:
             )
         files = tuple(f for part in parts for f in got[part.name].files)
         sources = tuple(dict.fromkeys(a.source for a in got.values()))
-        return Artifact(component=component, version=wanted, files=files, source="; ".join(sources))
+        return Artifact(
+            component=component,
+            version=wanted,
+            files=files,
+            source="; ".join(sources),
+            verified_by="; ".join(dict.fromkeys(a.verified_by for a in got.values())),
+        )
 
     async def held(self, component: str) -> tuple[Version, ...]:
         names = {c.name for c in expand(component)}
@@ -177,6 +183,7 @@ class Resolver:
                 request.platform,
                 files,
                 f"{source.name} ({source.place})",
+                files.verified_by,
             )
         return served
 

@@ -14,7 +14,7 @@ The contract, which tests/conformance/test_artifact_sources.py holds every sourc
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -24,10 +24,11 @@ from pawl.model.version import Version
 from pawl.ports.artifacts import Report
 
 WAYS_OUT = (
-    "update pawl, or put the binaries into a directory, their SHA-256 into a file SHA256SUMS "
-    "beside them, and name it (artifacts.local, or --from)"
+    "run `pawl data update`, or put the binaries into a directory, their SHA-256 into a file "
+    "SHA256SUMS beside them, and name it (artifacts.local, or --from)"
 )
 """What to do about a release whose binaries nothing vouches for."""
+RELEASE_DATA = "the checksum in pawl's release data"
 
 
 class GivesWay(Exception):
@@ -55,8 +56,16 @@ class Request:
         return f"{', '.join(c.name for c in self.components)} {self.version}"
 
 
-Provided = dict[str, dict[str, Path]]
-"""Component name → binary name → file."""
+class Files(dict[str, Path]):
+    """The files of one component by name. `verified_by` is shown in the plan."""
+
+    def __init__(self, files: Mapping[str, Path], verified_by: str) -> None:
+        super().__init__(files)
+        self.verified_by = verified_by
+
+
+Provided = dict[str, Files]
+"""The files by component name."""
 
 
 class Source(Protocol):

@@ -19,6 +19,7 @@ def _joined(component: str, version: Version | str, parts: Sequence[Artifact]) -
         version=parse_version(component, version),
         files=tuple({file.name: file for part in parts for file in part.files}.values()),
         source="; ".join(dict.fromkeys(part.source for part in parts)),
+        verified_by="; ".join(dict.fromkeys(part.verified_by for part in parts)),
     )
 
 

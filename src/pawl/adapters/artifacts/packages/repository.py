@@ -28,7 +28,7 @@ from pawl.adapters.artifacts.local import Known, parse_sums
 from pawl.adapters.artifacts.packages import aptindex, deb, openpgp, rpm, rpmindex
 from pawl.adapters.artifacts.packages.aptindex import Package
 from pawl.adapters.artifacts.packages.packed import BadPackage
-from pawl.adapters.artifacts.source import GivesWay, Provided, Request
+from pawl.adapters.artifacts.source import Files, GivesWay, Provided, Request
 from pawl.adapters.artifacts.transfer import Absent, Transfer, changed, connected
 from pawl.adapters.artifacts.unreachable import Reach
 from pawl.adapters.config.semantics import is_address, is_private
@@ -125,7 +125,15 @@ class KubeletPackages:
             files[path.name] = path
             if name in PROGRAMS:
                 files[name] = program
-        return {KUBELET: files}
+        return {KUBELET: Files(files, self._verified_by(place))}
+
+    def _verified_by(self, place: _Place) -> str:
+        if self._key:
+            return "the repository's signature, with artifacts.packages_key"
+        if isinstance(place, _Folder):
+            return "no signature; the packages come from a local directory"
+        transport = "HTTPS" if place.base.startswith("https:") else "plain HTTP"
+        return f"the repository's index over {transport}, without a signature check"
 
     async def _compare_with_upstream(
         self, place: _Place, binary: Path, request: Request, report: Report
