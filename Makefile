@@ -32,7 +32,7 @@ pages:
 	tools/setup python python tools/pages
 
 golden:
-	tools/setup python sh -ec 'PYTHONPATH=src:tests:tests/sim python -m stories'
+	tools/setup python sh -ec 'PAWL_DATA=/nonexistent PYTHONPATH=src:tests:tests/sim python -m stories'
 
 pictures:
 	tools/setup test env PICTURES=docs/images python -m pytest -q tests/web/test_browser.py

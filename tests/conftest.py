@@ -12,6 +12,9 @@ from hypothesis import HealthCheck, settings
 from pawl.app.output.suggested import forget
 from support_postgres import SERVER, Postgres
 
+# Release data that the developer has installed must not affect the tests.
+os.environ["PAWL_DATA"] = os.path.join(os.path.dirname(__file__), "no-release-data")
+
 settings.register_profile(
     "busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )

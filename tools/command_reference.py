@@ -46,6 +46,8 @@ they mean something of their own.
 | --- | --- |
 | `PAWL_CONFIG` | pawl.yaml, where `--config` does not name it |
 | `PAWL_CACHE` | the cache; else `$XDG_CACHE_HOME/pawl`, else `~/.cache/pawl` |
+| `PAWL_DATA` | installed release data; else `$XDG_DATA_HOME/pawl`, else `~/.local/share/pawl` |
+| `PAWL_DATA_URL` | default of `pawl data update --from` |
 | `PAWL_GO_CACHE` | default of `artifacts.go_cache` |
 | `PAWL_KUBERNETES_RELEASES` | a mirror laid out like `https://dl.k8s.io`; https only |
 | `PAWL_ETCD_RELEASES` | a mirror laid out like etcd's release pages; https only |
@@ -93,6 +95,7 @@ PAGES = {
     "config": "configuration.md",
     "terraform": "terraform.md",
     "artifact": "artifacts.md",
+    "data": "release-data.md",
     "completion": "#shell-completion",
     "lab": "lab.md",
     "demo": "demo.md",

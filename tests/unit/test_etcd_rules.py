@@ -67,7 +67,8 @@ def test_a_dropped_flag_is_told_once_with_the_remedy_of_its_own() -> None:
 
 
 def test_every_row_names_its_source() -> None:
-    rows = [*etcd.FLOORS, *etcd.BAD, *etcd.DROPPED, *etcd.DOWNGRADES]
+    rules = etcd.rules()
+    rows = [*rules.floors, *rules.bad, *rules.dropped, *rules.downgrades]
     assert all(r.source for r in rows)
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +17,7 @@ from pawl.adapters.store.acknowledgements import InJournal
 from pawl.app.plan import Pinning, compute, left_out
 from pawl.cli.commands.plan import refusal_code
 from pawl.cli.goal import goal
+from pawl.compat.adapters.manifests import changelogs
 from pawl.compat.app import waivers
 from pawl.compat.app.plan_evidence import Found, Look, parts, passed
 from pawl.compat.changelog.facts import ApiFacts
@@ -32,7 +35,10 @@ from pawl.model.release_notes import Acknowledgement
 from pawl.model.settings.add_ons import AddOnConfig
 from pawl.model.settings.config import Config, FindingsConfig
 from pawl.model.settings.layout import LayoutConfig
+from pawl.model.version import Minor
+from pawl.rules import checks
 from pawl.rules.checks import FlagComplaint
+from pawl.rules.plan_evidence import PlanEvidence
 from pawl.simulator.journal import MemoryJournal
 from pawl.workloads.facts import Workloads
 from support_clusters import cluster, config
@@ -287,6 +293,46 @@ def test_who_calls_an_api_that_goes_away_refuses_with_its_user_agent(tmp_path: P
         planned(Scripted(cluster(), scanned=CALLED))
     assert refusal_code(caught.value) == 2
     assert planned(Scripted(cluster(), scanned=CALLED), scan="--no-scan").left_out
+
+
+def untested(session: Scripted) -> Plan:
+    """Plan for the first minor after the release data."""
+    newest = Minor.parse(shipped().newest)
+    wanted = goal(to=f"{newest + 1}.0", release=[f"{newest}={newest}.0"], allow_untested=True)
+    state = session.state
+    return anyio.run(partial(compute, wanted, config(state), state, look=look(session)))
+
+
+def test_untested_minor_keeps_the_checks_for_known_removals() -> None:
+    with pytest.raises(Refused, match=r"PAWL-S001 .*velero"):
+        untested(Scripted(cluster(), scanned=CALLED))
+    removed = use("cp-1", "kube-apiserver", "--insecure-port=0")
+    with pytest.raises(Refused, match=r"PAWL-U003 .*insecure-port"):
+        untested(Scripted(cluster(), changes={"cp-1": removed}))
+    with pytest.raises(Refused, match="PAWL-H014"):
+        untested(Scripted(cluster(), kubeadm=""))
+
+
+def test_untested_minor_reads_release_notes_from_the_cache(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PAWL_CACHE", str(tmp_path))
+    assert "PAWL-K002" not in {f.code for f in untested(Scripted(cluster())).findings}
+    minor = Minor.parse(shipped().newest) + 1
+    changelogs.cache_directory().mkdir(parents=True)
+    (changelogs.cache_directory() / f"CHANGELOG-{minor}.md").write_text(
+        f"# v{minor}.0\n\n## Urgent Upgrade Notes\n\n- Rotate every widget before upgrading.\n"
+    )
+    with pytest.raises(Refused, match=r"PAWL-K001 .*Rotate every widget"):
+        untested(Scripted(cluster()))
+
+
+@pytest.mark.parametrize(("days", "warns"), [(60, False), (61, True)])
+def test_outdated_release_data_is_a_warning(days: int, warns: bool) -> None:
+    as_of = datetime.fromisoformat(f"{shipped().as_of}T12:00:00+00:00").timestamp()
+    state = replace(cluster(), taken_at=as_of + days * 86_400)
+    facts = checks.Facts(state=state, target=GOAL, config=config(state), evidence=PlanEvidence())
+    assert [f.refuses for f in checks.run(facts) if f.code == "PAWL-K008"] == [False] * warns
 
 
 KUBEADM = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n"

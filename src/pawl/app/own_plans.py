@@ -10,6 +10,7 @@ from msgspec.structs import asdict
 
 from pawl.app.cluster import Cluster
 from pawl.compat.app import waivers
+from pawl.compat.knowledge import bundle
 from pawl.model.plan import Plan, digest_of
 from pawl.model.settings.config import Config
 from pawl.model.settings.policy import PolicyConfig
@@ -25,7 +26,7 @@ def forget(cluster: Cluster, plan: Plan) -> None:
 
 
 def is_own(cluster: Cluster, plan: Plan) -> bool:
-    """Return whether the plan was remembered, and pawl.yaml and the waivers are unchanged."""
+    """Return whether the plan was remembered, and its settings and release data are unchanged."""
     return _key(cluster.config, plan) in cluster.own_plans
 
 
@@ -35,6 +36,7 @@ def _key(config: Config, plan: Plan) -> str:
     policy |= {"window": (), "freeze": (), "approvals": sorted({"plan", *config.policy.approvals})}
     inputs = (
         digest_of(plan),
+        bundle.version(),
         asdict(config) | {"policy": policy, "page": None},
         waivers.load_if_there(Path(config.findings.waivers)) if plan.waivers else (),
     )

@@ -31,6 +31,7 @@ from pawl.model.errors import PawlError
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import LeftOut, Plan, Source, Target
 from pawl.model.settings.config import Config
+from pawl.model.version import Minor
 from pawl.planning import planner
 from pawl.ports.artifacts import Report, silent
 from pawl.ports.hosts import Runtime
@@ -56,7 +57,8 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
 
     `strategies` says how a part is changed (default: in-place), `only` which parts are (default:
     all), `pool` whose nodes. `single_step` goes without emulation, and gives up that way back.
-    `releases` names the exact release of a minor that is passed or meant.
+    `releases` names the exact release of a minor that is passed or meant. `allow_untested`
+    permits a minor that the release data does not cover.
     """
 
     kubernetes: str = ""
@@ -65,6 +67,7 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     only: tuple[Part, ...] = ()
     pool: str = ""
     single_step: bool = False
+    allow_untested: bool = False
     releases: dict[str, str] = {}
 
 
@@ -156,6 +159,10 @@ async def compute(
     without them it cannot be run. Raises `Refused` with every reason."""
     running = chain.from_iterable(versions.running(state).values())
     meant = releases(goal.releases, known or {}, running)
+    if not goal.allow_untested and known:
+        # An unknown minor has no known release. Assume its first one, so that PAWL-K003 refuses it.
+        minors = [Minor.parse(text) for text in (goal.kubernetes, goal.etcd) if text]
+        meant = {**{str(m): f"{m}.0" for m in minors if m not in known}, **meant}
     target = target_of(goal, meant)
     if look is not None:
         found = await look(state, target, meant)
@@ -201,6 +208,7 @@ def target_of(goal: Goal, meant: Mapping[str, str]) -> Target:
         two_step=not goal.single_step,
         only=goal.only,
         pool=goal.pool,
+        allow_untested=goal.allow_untested,
     )
 
 

@@ -18,6 +18,7 @@ from pawl.app.plan import Goal, plan_with_state
 from pawl.app.progress import Progress
 from pawl.app.ways_back import take, ways_back
 from pawl.compat.app import waivers
+from pawl.compat.knowledge import bundle
 from pawl.engine import plan_records
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import ClusterState
@@ -64,7 +65,7 @@ async def executable(
             f"{CODE} plan {plan.digest[:12]}: cannot be verified, because this machine's planner "
             "refuses its target now. Fix the following, then repeat `pawl run`."
         )
-        raise Refused([summary, *refused.reasons]) from None
+        raise Refused([summary, *refused.reasons, *_data_mismatch(plan)]) from None
     if len(own.steps) == 1:  # the cluster has reached the target; only the final check is left
         return replace(own, digest=plan.digest)
     accepted = waivers.load_if_there(Path(cluster.config.findings.waivers)).by_code
@@ -75,8 +76,18 @@ async def executable(
             f"different plan. {' '.join(found[:SHOWN])} The cluster or the configuration has "
             f"changed since the plan was made, or it was edited. Make a new plan with `{command}`."
         )
-        raise Refused([line(reason)])
+        raise Refused([line(reason), *_data_mismatch(plan)])
     return plan
+
+
+def _data_mismatch(plan: Plan) -> list[str]:
+    """Return a further reason for a failed verification if the plan used other release data."""
+    if plan.data_version in (0, bundle.version()):
+        return []
+    return [
+        f"PAWL-K010 The plan was made with release data {plan.data_version}, and this machine has "
+        f"{bundle.version()}. Install the newer data on both machines with `pawl data update`."
+    ]
 
 
 async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:
@@ -99,6 +110,7 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
         only=target.only,
         pool=target.pool,
         single_step=not target.two_step,
+        allow_untested=target.allow_untested,
         releases=releases,
     )
     return await plan_with_state(cluster, goal, as_of=stored.source)

@@ -37,6 +37,7 @@ COMMANDS: tuple[tuple[str, str, str, str], ...] = (
     ("Set up", "config", "config:app", "Check pawl.yaml, or print its schema."),
     ("Set up", "terraform", "terraform:app", "Find what makes a Terraform module unsafe."),
     ("Set up", "artifact", "artifact:app", "Fetch, list and prune verified binaries."),
+    ("Set up", "data", "data:app", "Show or update the release data."),
     ("Set up", "completion", "completion:completion", "Print a shell's completion script."),
     ("Lab", "lab", "lab:app", "Raise a real cluster on this machine, for tests."),
     ("Lab", "demo", "demo:demo", "Raise a lab, upgrade it one minor under load, show the report."),

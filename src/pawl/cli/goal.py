@@ -18,6 +18,7 @@ def goal(
     only: Sequence[str] = (),
     pool: str = "",
     single_step: bool = False,
+    allow_untested: bool = False,
     release: Sequence[str] = (),
 ) -> Goal:
     """Return the goal that these options mean. Raises ConfigError with every mistake in them."""
@@ -76,6 +77,7 @@ def goal(
         only=parts,
         pool=pool,
         single_step=single_step,
+        allow_untested=allow_untested,
         releases=releases,
     )
 

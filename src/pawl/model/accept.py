@@ -36,12 +36,15 @@ WAIVABLE_GUARDS = (
 """What a binary says of flags is knowledge, not a guard: the binary may be another build. Whether a
 workload may stay degraded, and what may be lost with a pod, its owner says in this way."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
-RELEASE_NOTE = "PAWL-K001"
+RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
+"""These are accepted by an acknowledgement and by `--allow-untested`, not by waivers."""
 
 
 def is_waivable(code: str) -> bool:
     """Return whether an operator may accept a finding with this code instead of fixing it."""
-    return code != RELEASE_NOTE and (code in WAIVABLE_GUARDS or not code.startswith(GUARDS))
+    if code in (RELEASE_NOTE, UNKNOWN_TARGET):
+        return False
+    return code in WAIVABLE_GUARDS or not code.startswith(GUARDS)
 
 
 def refusal(blocker: Finding) -> str:
@@ -137,6 +140,8 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
         if waiver.code == RELEASE_NOTE:
             command = "pawl changelog FROM TO --ack ID --by NAME"
             return f"a release note is acknowledged (`{command}`), not waived"
+        if waiver.code == UNKNOWN_TARGET:
+            return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"
         if not is_waivable(waiver.code):
             return f"{waiver.code} guards the run itself and cannot be waived: fix its cause"
         return ""

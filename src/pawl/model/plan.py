@@ -26,7 +26,7 @@ from pawl.model.settings.pace import Pace
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "landed"]
 SecondsFrom = Literal["table", "pods", "runs", "setting", "itself"]
 """Where a predicted time comes from (`pawl.rules.predict`)."""
-SCHEMA = 16
+SCHEMA = 17
 
 
 class Exit(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,6 +72,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     two_step: bool = True
     only: tuple[Literal["etcd", "control-plane", "nodes"], ...] = ()
     pool: OptionalName = ""
+    allow_untested: bool = False
+    """Whether the target may be a minor that the release data does not cover."""
 
     @property
     def options(self) -> str:
@@ -85,6 +87,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         given += [("--only", part) for part in self.only]
         given += [("--strategy", f"{p}={how}") for p, how in strategies.items() if how == "replace"]
         words = [word for option, value in given if value for word in (option, value)]
+        words += ["--allow-untested"] if self.allow_untested else []
         return shlex.join([*words, *([] if self.two_step else ["--single-step"])])
 
 
@@ -140,6 +143,8 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     target: Target
     source: Source
     origin: Origin | None = None
+    data_version: int = 0
+    """The version of the release data that the planner used."""
     findings: tuple[Finding, ...] = ()
     waivers: tuple[Waiver, ...] = ()
     notes: tuple[Judged, ...] = ()

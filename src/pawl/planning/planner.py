@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
+from pawl.compat.knowledge import bundle
 from pawl.compat.knowledge.rows import newest
 from pawl.compat.knowledge.store import Knowledge, shipped
 from pawl.model import accept
@@ -87,6 +88,8 @@ def plan(
     )
     findings, used = accept.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.refuses]
+    if unknown := [f.sentence() for f in blockers if f.code == accept.UNKNOWN_TARGET]:
+        raise Refused(unknown)  # the other results are incomplete for such a target
     state = as_planned(state, as_of)  # only after the checks, which need the live facts
     draft = Draft(
         state=state,
@@ -120,6 +123,7 @@ def plan(
         cluster=state.cluster,
         target=target,
         source=source_of(state),
+        data_version=bundle.version(),
         findings=with_downtime(findings, steps, facts.moves),
         waivers=used,
         notes=tuple(j for j in evidence.notes if j.item.category in URGENT) if evidence else (),

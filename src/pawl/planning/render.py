@@ -21,6 +21,7 @@ from pawl.model.plan import Phase, Plan, Step
 from pawl.model.plural import counted
 from pawl.model.settings.pace import Pace
 from pawl.model.similar_findings import merge_similar
+from pawl.model.text import line as escaped
 from pawl.moves.obstacles import RESOLUTIONS
 from pawl.planning.api_stops import API_SERVER
 from pawl.rules import gate_condition, predict
@@ -64,6 +65,8 @@ def what(plan: Plan) -> str:
         parts.append(f"only {', '.join(t.only)}")
     if t.pool:
         parts.append(f"pool {t.pool}")
+    if t.allow_untested:
+        parts.append("untested versions allowed")
     return ", ".join(parts) or "nothing asked for"
 
 
@@ -170,13 +173,14 @@ def table(plan: Plan) -> str:
 
 
 def installs(plan: Plan) -> list[str]:
-    """Return one line for each release that is installed, with the start of its checksums."""
+    """Return one line for each release that is installed, with checksums and verification."""
     return [
         f"{b.component} {b.version}{f' for {b.processor}' if b.processor else ''}: "
         + ", ".join(
             f"{'' if name == b.component else f'{name} '}{sha256[:12]}…"
             for name, sha256 in sorted(b.files.items())
         )
+        + (f" (verified by {escaped(b.verified_by)})" if b.verified_by else "")
         for b in plan.binaries
         if b.released
     ]

@@ -1,191 +1,33 @@
-"""etcd's upgrade rules as data: hops, patch floors, bad releases, dropped flags, downgrades.
+"""Apply etcd's upgrade rules: hops, patch floors, bad releases, dropped flags and downgrades.
 
-Each row names its source. Nothing here is code that knows a version; a new etcd release changes
-rows. Snapshot of the rules: 2026-08. Which releases there are stands in the knowledge tables.
+The rules themselves are release data (`pawl.compat.knowledge.etcd_rules`).
 """
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Mapping
-from dataclasses import dataclass
 
+from pawl.compat.knowledge import bundle, etcd_rules
+from pawl.compat.knowledge.etcd_rules import BadRange, Downgrade, Floor
+from pawl.compat.knowledge.etcd_rules import Dropped as Dropped
 from pawl.model.facts import etcd_flags
 from pawl.model.facts import flags as flag_list
 from pawl.model.version import Minor, Version
 
 
-def _v(text: str) -> Version:
-    return Version.parse(text)
-
-
-@dataclass(frozen=True, slots=True)
-class Floor:
-    """Before the first member of `into` starts, every member must run at least `at_least`."""
-
-    into: Minor
-    at_least: Version
-    why: str
-    source: str
-
-
-@dataclass(frozen=True, slots=True)
-class BadRange:
-    """Releases `first`..`last` with a fault. `never_target`: pawl does not install them.
-    `as_source`: a remedy that the owner must know of before an upgrade from them."""
-
-    first: Version
-    last: Version
-    fault: str
-    source: str
-    never_target: bool = True
-    as_source: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Dropped:
-    """Flags that stop a binary of minor `since` from starting. `prefix` matches by beginning.
-    `known`: the first minor that knows what takes their place, where that is newer than 3.5."""
-
-    since: Minor
-    name: str
-    remedy: str
-    source: str
-    prefix: bool = False
-    known: Minor | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Downgrade:
-    """An online downgrade that the servers support."""
-
-    source_minor: Minor
-    target_minor: Minor
-    at_least: Version
-    source: str
-
-
-FLOORS: tuple[Floor, ...] = (
-    Floor(
-        into=Minor(3, 6),
-        at_least=_v("3.5.32"),
-        why="older releases leave learner promotions or zombie members in the v3 store, which 3.6 "
-        "reads as the truth",
-        source="https://etcd.io/docs/v3.6/upgrades/upgrade_3_6/ (etcd#19557, etcd#20967)",
-    ),
-    Floor(
-        into=Minor(3, 7),
-        at_least=_v("3.6.11"),
-        why="3.7 starts from the v3 store alone, which only 3.6.11 keeps complete",
-        source="https://etcd.io/docs/v3.7/upgrades/upgrade_3_7/",
-    ),
-)
-
-BAD: tuple[BadRange, ...] = (
-    BadRange(
-        first=_v("3.4.0"),
-        last=_v("3.4.7"),
-        fault="members' data can differ",
-        source="etcd#11651",
-        as_source="compare HashKV on all members before the upgrade",
-    ),
-    BadRange(
-        first=_v("3.4.20"),
-        last=_v("3.4.21"),
-        fault="with auth a new member gets inconsistent data",
-        source="etcd CHANGELOG-3.4",
-    ),
-    BadRange(
-        first=_v("3.5.0"),
-        last=_v("3.5.2"),
-        fault="killed under load, a member's data can differ from the others'",
-        source="etcd#13766",
-        as_source="compare HashKV on all members, then move to the latest 3.5 first",
-    ),
-    BadRange(
-        first=_v("3.5.3"),
-        last=_v("3.5.3"),
-        fault="panics at start when auth is on",
-        source="etcd CHANGELOG-3.5",
-    ),
-    BadRange(
-        first=_v("3.5.4"),
-        last=_v("3.5.5"),
-        fault="a crash during defragmentation, or auth with a new member, corrupts data",
-        source="etcd#14685",
-        as_source="do not defragment before the upgrade",
-    ),
-    BadRange(
-        first=_v("3.5.6"),
-        last=_v("3.5.31"),
-        fault="learner promotion and member removal may not reach the v3 store",
-        source="etcd#19557, etcd#20793, etcd#20967",
-        never_target=False,
-        as_source="move every member to 3.5.32 or newer before 3.6",
-    ),
-    BadRange(
-        first=_v("3.6.0"),
-        last=_v("3.6.10"),
-        fault="learner replay, snapshot with defragmentation, and refused member add while one is "
-        "down",
-        source="etcd CHANGELOG-3.6 (3.6.4, 3.6.5, 3.6.11)",
-    ),
-)
-
-DROPPED: tuple[Dropped, ...] = (
-    *(
-        Dropped(since=Minor(3, 5), name=name, remedy=remedy, source="seen: etcd 3.5.1 exits 2")
-        for name, remedy in (
-            ("--debug", "use --log-level=debug"),
-            ("--log-output", "use --log-outputs"),
-            ("--log-package-levels", "use --log-level"),
-        )
-    ),
-    *(
-        Dropped(
-            since=Minor(3, 6),
-            name=name,
-            remedy=remedy,
-            source="seen: `etcd --help` of 3.5.33 against 3.6.14",
-            prefix=prefix,
-        )
-        for name, remedy, prefix in (
-            ("--enable-v2", "remove it, after `etcdutl check v2store` finds nothing", False),
-            ("--experimental-enable-v2v3", "remove it", False),
-            ("--proxy", "use the grpc-proxy command", True),
-        )
-    ),
-    Dropped(
-        since=Minor(3, 7),
-        name="--experimental-",
-        remedy="use what has taken its place",
-        source="https://etcd.io/docs/v3.7/upgrades/upgrade_3_7/",
-        prefix=True,
-        known=Minor(3, 6),
-    ),
-)
-
-DOWNGRADES: tuple[Downgrade, ...] = (
-    Downgrade(
-        source_minor=Minor(3, 6),
-        target_minor=Minor(3, 5),
-        at_least=_v("3.5.32"),
-        source="https://etcd.io/docs/v3.6/downgrades/downgrade_3_6/; seen with 3.6.14 to 3.5.33",
-    ),
-    Downgrade(
-        source_minor=Minor(3, 7),
-        target_minor=Minor(3, 6),
-        at_least=_v("3.6.11"),
-        source="https://etcd.io/docs/v3.7/downgrades/",
-    ),
-)
+@functools.cache
+def rules() -> etcd_rules.EtcdRules:
+    """Return the rules in the release data."""
+    return etcd_rules.decode(bundle.table_json("etcd_rules"))
 
 
 def floor_for(into: Minor) -> Floor | None:
-    return next((f for f in FLOORS if f.into == into), None)
+    return next((f for f in rules().floors if f.into == into), None)
 
 
 def bad(version: Version) -> tuple[BadRange, ...]:
-    return tuple(r for r in BAD if r.first <= version <= r.last)
+    return tuple(r for r in rules().bad if r.first <= version <= r.last)
 
 
 def dropped_flags(flags: tuple[str, ...], target: Version) -> tuple[tuple[str, Dropped], ...]:
@@ -196,7 +38,7 @@ def dropped_flags(flags: tuple[str, ...], target: Version) -> tuple[tuple[str, D
     found = []
     for flag in flags:
         name = flag_list.name_of(flag)
-        for row in DROPPED:
+        for row in rules().dropped:
             hit = name.startswith(row.name) if row.prefix else name == row.name
             if hit and target.minor_line >= row.since:
                 found.append((flag, row))
@@ -212,7 +54,8 @@ def remedy(flag: str, row: Dropped, target: Version) -> str:
 
 def downgrade_rule(source: Minor, target: Minor) -> Downgrade | None:
     return next(
-        (d for d in DOWNGRADES if d.source_minor == source and d.target_minor == target), None
+        (d for d in rules().downgrades if d.source_minor == source and d.target_minor == target),
+        None,
     )
 
 

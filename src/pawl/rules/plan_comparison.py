@@ -60,6 +60,7 @@ def _comparable(plan: Plan) -> Plan:
         plan,
         cluster="",  # compared with pawl.yaml before a run
         source=source,
+        data_version=0,  # other data matters only if it leads to other steps or checksums
         findings=(),
         waivers=(),
         notes=(),

@@ -132,6 +132,9 @@ def plan(
     single_step: Annotated[
         bool, Parameter(help="No emulation first: gives up the way back.", negative=())
     ] = False,
+    allow_untested: Annotated[
+        bool, Parameter(help="Plan a minor that the release data does not cover.", negative=())
+    ] = False,
     release: Annotated[
         list[str] | None, Parameter(help="Exact release of a minor: 1.37=1.37.3.", negative=())
     ] = None,
@@ -186,6 +189,7 @@ def plan(
         only=only or (),
         pool=pool,
         single_step=single_step,
+        allow_untested=allow_untested,
         release=release or (),
     )
 

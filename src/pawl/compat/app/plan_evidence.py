@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from pawl.compat.changelog.facts import ApiFacts, Facts
 from pawl.compat.changelog.judge import judged
-from pawl.compat.changelog.shipped import urgent
+from pawl.compat.changelog.shipped import Shipped, urgent
 from pawl.compat.inuse.complaint_source import blame
 from pawl.compat.knowledge.store import Knowledge
 from pawl.compat.lint.finding import LintFinding
@@ -112,7 +112,7 @@ class Look:
         """Return all that is found out without the target's binaries."""
         uses = tuple(r.use for r in readings)
         shipped = urgent(self.knowledge, oldest(state, target), Version.parse(target.kubernetes))
-        items, newer = self._with_cached(shipped.items, shipped.newer, state, target)
+        items, missing, newer = self._with_cached(shipped, state, target)
         api = await self.session.api_facts() if items else ApiFacts()
         in_use = uses if "hosts" not in self.left_out else None
         notes = judged(items, Facts(state, None, in_use, api), self.knowledge, self._acknowledged())
@@ -125,7 +125,8 @@ class Look:
             notes=notes if wanted else (),
             notes_unread=tuple(
                 f"The notes of Kubernetes {minor} are not known."
-                for minor in (shipped.missing if wanted else ())
+                for minor in (missing if wanted else ())
+                if self.knowledge.known(minor)  # otherwise PAWL-K003 or PAWL-K007 reports it
             ),
             notes_newer=tuple(
                 f"The notes of {span} are newer than what is shipped and were not read."
@@ -162,8 +163,8 @@ class Look:
     ) -> tuple[tuple[Finding, ...], tuple[Unread, ...], KubeadmConfig | None]:
         """Scan what the API's objects, managers, releases and clients use, for this target. Where
         that is left out, kubeadm's configuration is judged alone; it is returned too."""
-        minor = str(Minor.parse(target.kubernetes))
-        if not self.knowledge.known(minor):
+        minor = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
+        if minor is None:
             return (), (), None  # an unknown minor is a finding of its own
         from pawl.compat.app import kubeadm_config
         from pawl.compat.app.scanning import scanned
@@ -191,9 +192,10 @@ class Look:
         self, state: ClusterState, target: Target
     ) -> tuple[tuple[Finding, ...], tuple[Unread, ...]]:
         """Check whether the installed add-ons work with each hop to this target."""
-        minor = Minor.parse(target.kubernetes)
-        if "inventory" in self.left_out or not self.knowledge.known(str(minor)):
+        covered = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
+        if "inventory" in self.left_out or covered is None:
             return (), ()
+        minor = Minor.parse(covered)
         from pawl.compat.app.tables import addon_table
         from pawl.compat.inventory.inventory import plan_findings, take
 
@@ -240,28 +242,33 @@ class Look:
         return await ask(self.session.oracle, readings, wanted, target.kubernetes)
 
     def _with_cached(
-        self,
-        items: tuple[Item, ...],
-        newer: tuple[str, ...],
-        state: ClusterState,
-        target: Target,
-    ) -> tuple[tuple[Item, ...], tuple[str, ...]]:
-        """Add release notes that are newer than the table, if the cache holds their CHANGELOG."""
-        if not newer:
-            return items, newer
+        self, shipped: Shipped, state: ClusterState, target: Target
+    ) -> tuple[tuple[Item, ...], tuple[str, ...], tuple[str, ...]]:
+        """Add the release notes that the table lacks from CHANGELOG files in the cache.
+
+        Returns:
+            The notes, and the remaining gaps as in `Shipped.missing` and `Shipped.newer`.
+        """
+        if not shipped.missing and not shipped.newer:
+            return shipped.items, (), ()
         from pawl.compat.adapters.manifests import changelogs
         from pawl.compat.changelog.parse import between, releases
 
         to = Version.parse(target.kubernetes)
-        cached = changelogs.cache_directory() / f"CHANGELOG-{to.minor_line}.md"
-        if not cached.is_file():
-            return items, newer
-        text = cached.read_text(encoding="utf-8")
-        if not any(version == to for version, _ in releases(text)):
-            return items, newer
-        known = {i.id for i in items}
-        more = between([text], oldest(state, target), to)
-        return (*items, *(i for i in more if i.category in URGENT and i.id not in known)), ()
+        last, texts = str(to.minor_line), {}
+        for minor in sorted({*shipped.missing, last}):
+            cached = changelogs.cache_directory() / f"CHANGELOG-{minor}.md"
+            text = cached.read_text(encoding="utf-8") if cached.is_file() else ""
+            needed = to if minor == last else Version.parse(f"{minor}.0")
+            if any(version == needed for version, _ in releases(text)):
+                texts[minor] = text
+        known = {i.id for i in shipped.items}
+        more = between(texts.values(), oldest(state, target), to)
+        return (
+            (*shipped.items, *(i for i in more if i.category in URGENT and i.id not in known)),
+            tuple(minor for minor in shipped.missing if minor not in texts),
+            () if last in texts else shipped.newer,
+        )
 
     def _acknowledged(self) -> tuple[Acknowledgement, ...]:
         from pawl.adapters.store import acknowledgements

@@ -13,13 +13,13 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterable, Sequence
-from importlib import resources
 from itertools import pairwise
 from typing import Literal
 
 import msgspec
 
 from pawl.compat.inventory.images import Image
+from pawl.compat.knowledge.bundle import table_json
 from pawl.model.errors import ConfigError
 from pawl.model.version import Minor, Version
 
@@ -116,7 +116,7 @@ class Hop(msgspec.Struct, frozen=True, kw_only=True):
 
 @functools.cache
 def shipped() -> tuple[Addon, ...]:
-    data = resources.files("pawl.compat.inventory").joinpath("data", "addons.json").read_bytes()
+    data = table_json("addon_compatibility")
     return msgspec.json.decode(data, type=tuple[Addon, ...])
 
 

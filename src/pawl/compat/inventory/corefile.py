@@ -13,10 +13,10 @@ from __future__ import annotations
 import functools
 import re
 from collections.abc import Iterator
-from importlib import resources
 
 import msgspec
 
+from pawl.compat.knowledge.bundle import table_json
 from pawl.model.version import Version
 
 _TOKEN = re.compile(r'"((?:[^"\\]|\\.)*)"|(\S+)')
@@ -84,7 +84,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
 
 @functools.cache
 def shipped() -> Table:
-    data = resources.files("pawl.compat.inventory").joinpath("data", "corefile.json").read_bytes()
+    data = table_json("corefile")
     return msgspec.json.decode(data, type=Table)
 
 

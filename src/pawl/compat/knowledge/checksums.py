@@ -1,7 +1,6 @@
-"""The checksums of known releases: they come with pawl, so no mirror can change them.
+"""The checksums of known releases. They are release data, so no mirror can change them.
 
-A user's corrections of the tables do not reach them: who has an own build gives its SHA-256 beside
-it (docs/artifacts.md).
+A user's corrections do not apply to them. Custom builds need a SHA256SUMS file (docs/artifacts.md).
 """
 
 from __future__ import annotations
@@ -11,6 +10,7 @@ from typing import Annotated
 
 import msgspec
 
+from pawl.compat.knowledge import bundle
 from pawl.compat.knowledge.rows import Row
 from pawl.compat.knowledge.table import table
 
@@ -34,7 +34,10 @@ class Sums(Row, frozen=True, kw_only=True):
 
 @functools.cache
 def _all() -> dict[tuple[str, str, str], Sums]:
-    return {(row.project, row.version, row.platform): row for row in table("sums", Sums)}
+    rows = table("sums", Sums)
+    if bundle.installed():  # it can add checksums, but neither replace nor remove built-in ones
+        rows += msgspec.json.decode(bundle.BUILT_IN["sums"].read_bytes(), type=tuple[Sums, ...])
+    return {(row.project, row.version, row.platform): row for row in rows}
 
 
 def published(project: str, version: str, platform: str) -> Sums | None:

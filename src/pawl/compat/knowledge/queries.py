@@ -78,8 +78,8 @@ def demand_known(knowledge: Knowledge, minor: str) -> str:
             "target",
             [
                 f"nothing is known about Kubernetes {bare}: the tables cover {knowledge.oldest} "
-                f"to {knowledge.newest} (as of {knowledge.as_of}). Update pawl, or derive the "
-                "tables for it (docs/knowledge.md)."
+                f"to {knowledge.newest} (as of {knowledge.as_of}). Install newer release "
+                "data with `pawl data update`."
             ],
         )
     return bare
@@ -215,6 +215,8 @@ def coverage(knowledge: Knowledge, target: str) -> Coverage:
     expected = {name for s in knowledge.sources for name in s["read"]}
     if key(minor) < (1, 20):
         expected.discard("k8s.io/controller-manager")  # split off in 1.20
+    if key(minor) < (1, 38):
+        expected.discard("k8s.io/apiextensions-api")  # split off in 1.38
     apis = [r for r in knowledge.apis if r.removed == minor and r.what != "subresource"]
     counts = {
         "APIs on by default": sum(r.default_served for r in apis),

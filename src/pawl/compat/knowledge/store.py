@@ -1,11 +1,12 @@
-"""The shipped tables, each decoded when first asked for, with a user's corrections merged in.
+"""The release data, with each table decoded on first use and a user's corrections merged in.
 
-Reading package data is the one thing that looks like I/O in the core: the tables are part of the
-program, as its code is.
+Reading the tables is the only I/O in the core. They are constant for a process, like its code
+(`pawl.compat.knowledge.bundle`).
 """
 
 from __future__ import annotations
 
+import datetime
 import functools
 from typing import Any, TypeVar
 
@@ -30,6 +31,8 @@ from pawl.compat.knowledge.table import KEYS, table
 from pawl.model.release_notes import Item
 
 T = TypeVar("T")
+MAX_AGE_DAYS = 60
+"""Kubernetes publishes patch releases monthly, so older data has missed about two rounds."""
 
 
 def _rows(name: str, kind: type[T]) -> functools.cached_property[tuple[T, ...]]:
@@ -103,6 +106,11 @@ class Knowledge:
         """The day of the newest release that the tables know of: how fresh they are."""
         return next(str(r["as_of"]) for r in table("sources", dict[str, Any]) if "as_of" in r)
 
+    def age_days(self, today: str) -> int:
+        """Return the number of days from `as_of` to `today` (YYYY-MM-DD)."""
+        parse = datetime.date.fromisoformat
+        return (parse(today) - parse(self.as_of)).days
+
     @property
     def oldest(self) -> str:
         """The oldest minor that upgrades can be judged to."""
@@ -114,6 +122,10 @@ class Knowledge:
 
     def known(self, minor: str) -> bool:
         return key(self.oldest) <= key(minor) <= key(self.newest)
+
+    def covered_up_to(self, minor: str) -> str | None:
+        """Return the newest known minor that is not newer than `minor`, if there is one."""
+        return min(minor, self.newest, key=key) if key(minor) >= key(self.oldest) else None
 
     def corrected(self, name: str, kind: type[T]) -> tuple[T, ...]:
         """Return a shipped table with the user's own rows in place of those of the same name."""
@@ -129,5 +141,5 @@ class Knowledge:
 
 @functools.cache
 def shipped() -> Knowledge:
-    """Return the shipped tables; all callers share them."""
+    """Return the built-in or installed release data, without corrections."""
     return Knowledge()

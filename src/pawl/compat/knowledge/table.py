@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
 
+from pawl.compat.knowledge.bundle import table_json
 from pawl.compat.knowledge.rows import Api, Demand, FieldChange, Flag, Gate, Release, Row
 
 T = TypeVar("T")
-DATA = Path(__file__).with_name("data")
-"""A plain path: importlib.resources would load zipfile at each start of `pawl lint`."""
 
 KEYS: dict[str, tuple[type[Row], Callable[[Any], str]]] = {
     "apis": (Api, lambda r: f"{r.group}/{r.version}/{r.kind}"),
@@ -26,7 +24,7 @@ KEYS: dict[str, tuple[type[Row], Callable[[Any], str]]] = {
 
 
 def table(name: str, kind: type[T]) -> tuple[T, ...]:
-    """Decode one shipped table."""
-    data = (DATA / f"{name}.json").read_bytes()
+    """Decode one table of the release data."""
+    data = table_json(name)
     rows: tuple[T, ...] = msgspec.json.decode(data, type=tuple[kind, ...])  # type: ignore[valid-type]
     return rows

@@ -11,7 +11,7 @@ PAUSE = "3.10.2"
 """Tag of the pause image that both releases name."""
 
 ETCD_BETWEEN = "3.6.14"
-"""A release that etcd asks for between those of the two kubeadms (rules/etcd.py)."""
+"""A release that etcd asks for between those of the two kubeadms (etcd_rules.json)."""
 
 
 class Release(msgspec.Struct, frozen=True, kw_only=True):

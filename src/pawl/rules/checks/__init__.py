@@ -19,6 +19,7 @@ from pawl.rules.checks import (
     nodes,
     notes,
     prerequisites,
+    release_data,
     startup,
     static_pods,
     workloads,
@@ -42,6 +43,7 @@ SUBJECTS = (
     in_use,
     demands,
     notes,
+    release_data,
 )
 """The modules whose import has registered their checks."""
 
@@ -56,9 +58,11 @@ CODES: dict[str, str] = {
     "PAWL-P007": "the name of a replacement machine is taken",
     "PAWL-K004": "a waiver covers nothing",
     "PAWL-K005": "a waiver is over",
+    "PAWL-K009": "a release data bundle is older than the data in use",
+    "PAWL-K010": "the plan was made with other release data",
 }
 """Every code with its meaning in a few words. The planner raises the P codes, and
-`pawl.model.accept` the last two."""
+`pawl.model.accept` K004 and K005."""
 
 
 def run(facts: Facts) -> tuple[Finding, ...]:

@@ -22,13 +22,13 @@ CONTROL_PLANE = ("kube-apiserver", *CONTROLLERS)
 def target_minor(facts: Facts) -> str:
     """Return the Kubernetes minor of the target, such as "1.37".
 
-    Return "" if Kubernetes stays as it is, or if the tables do not cover the minor (PAWL-K003
-    reports that).
+    Return "" if Kubernetes stays as it is, or if the minor is older than the tables. A newer minor
+    is returned, because everything that the tables list as removed is removed there too.
     """
     if not facts.target.kubernetes:
         return ""
     minor = str(Minor.parse(facts.target.kubernetes))
-    return minor if facts.knowledge.known(minor) else ""
+    return minor if facts.knowledge.covered_up_to(minor) else ""
 
 
 def judged(facts: Facts) -> Iterator[tuple[HostUse, str]]:

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pawl.compat.changelog.judge import findings as note_findings
 from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, finding
-from pawl.model.version import Minor
 from pawl.rules.checks.facts import Facts, check
 from pawl.rules.plan_evidence import PlanEvidence
 
@@ -22,8 +21,8 @@ def release_notes(facts: Facts) -> Iterator[Finding]:
 def notes_read(facts: Facts) -> Iterator[Finding]:
     """Find releases on the way whose release notes are not known.
 
-    A missing minor refuses the plan. A patch release newer than the table only warns: 303 patch
-    releases held one urgent note in all (`pawl.compat.changelog.shipped`).
+    A missing minor refuses the plan. A patch release newer than the table only warns, because
+    patch releases rarely contain urgent notes.
     """
     known = facts.evidence or PlanEvidence()
     remedy = (
@@ -75,23 +74,6 @@ def inventory_read(facts: Facts) -> Iterator[Finding]:
 def inventoried(facts: Facts) -> Iterator[Finding]:
     """Yield what `pawl inventory` found; `pawl.compat.inventory.judge` declares its codes."""
     yield from facts.evidence.inventory if facts.evidence else ()
-
-
-@check(K003="nothing is known about the target")
-def target_known(facts: Facts) -> Iterator[Finding]:
-    """Find a target minor that the tables do not cover, so that they cannot warn of anything."""
-    if facts.evidence is None or not facts.target.kubernetes:
-        return
-    minor, tables = str(Minor.parse(facts.target.kubernetes)), facts.knowledge
-    if not tables.known(minor):
-        yield finding(
-            "K003",
-            f"Kubernetes {minor}",
-            f"is not in the tables, which cover {tables.oldest} to {tables.newest} (as of "
-            f"{tables.as_of}): what it removes is not known.",
-            "Update pawl, or derive the tables for it (docs/knowledge.md).",
-            minor=minor,
-        )
 
 
 @check(U013="a binary of the target could not be asked")

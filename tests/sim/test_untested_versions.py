@@ -1,0 +1,85 @@
+"""Plans for minors that the release data does not cover, and workers with other data."""
+
+from __future__ import annotations
+
+import pytest
+from harness import virtual
+from msgspec.structs import replace
+
+from pawl.app.orders import approve
+from pawl.app.plan import Goal, plan
+from pawl.app.run import run
+from pawl.compat.knowledge import bundle
+from pawl.compat.knowledge.store import shipped
+from pawl.model.errors import Refused
+from pawl.model.plan import Plan
+from pawl.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.model.version import Minor
+from pawl.planning import render
+from pawl.rules.approvals import asked
+from pawl.simulator.cluster import SimCluster
+
+POLICY = PolicyConfig(soak=SoakConfig(etcd=10.0, control_plane=10.0, node=10.0))
+KUBERNETES = Minor.parse(shipped().newest)
+ETCD = Minor.parse(shipped().releases[-1].minor)
+
+
+def newest_cluster() -> SimCluster:
+    return SimCluster(
+        policy=POLICY, elections=None, kubernetes=f"{KUBERNETES}.0", etcd_version=f"{ETCD}.1"
+    )
+
+
+async def run_elsewhere(cluster: SimCluster, stored: Plan) -> None:
+    worker = cluster.session()
+    worker.journal.save_plan(stored)
+    approve(worker, stored, *asked(stored), by="anyone")
+    await run(worker, stored.digest, wait=False)
+
+
+@pytest.mark.parametrize(
+    "goal",
+    [
+        Goal(kubernetes=f"{KUBERNETES + 1}"),
+        Goal(kubernetes=f"{KUBERNETES + 3}.2"),
+        Goal(etcd=f"{ETCD + 1}"),
+        Goal(kubernetes=f"{KUBERNETES + 1}.0", etcd=f"{ETCD + 1}.0"),
+    ],
+)
+@virtual
+async def test_unknown_minor_is_refused_with_one_finding(goal: Goal) -> None:
+    with pytest.raises(Refused) as caught:
+        await plan(newest_cluster().session(), goal)
+    [reason] = caught.value.reasons
+    assert reason.startswith("PAWL-K003")
+    assert "--allow-untested`" in reason
+    assert "pawl waive" not in reason
+
+
+@virtual
+async def test_untested_minors_are_planned_and_run_by_another_worker() -> None:
+    cluster = newest_cluster()
+    goal = Goal(kubernetes=f"{KUBERNETES + 1}.0", etcd=f"{ETCD + 1}.0", allow_untested=True)
+    made = await plan(cluster.session(), goal)
+    untested = [f.subject for f in made.findings if f.code == "PAWL-K007"]
+    assert untested == [f"Kubernetes {KUBERNETES + 1}", f"etcd {ETCD + 1}"]
+    assert "untested" in render.summary(made)[0]
+    assert "(verified by the simulator)" in render.text(made)
+    await run_elsewhere(cluster, made)
+    after = await cluster.session().observer.observe()
+    assert {node.kubelet for node in after.nodes} == {goal.kubernetes}
+    assert {member.version for member in after.members} == {goal.etcd}
+
+
+@virtual
+async def test_other_release_data_matters_only_if_the_plans_differ() -> None:
+    cluster = newest_cluster()
+    made = await plan(cluster.session(), Goal(etcd=f"{ETCD}.3", only=("etcd",)))
+    assert made.data_version == bundle.version()
+    other = replace(made, data_version=made.data_version + 1)
+    rows = tuple(replace(b, files=dict.fromkeys(b.files, "0" * 64)) for b in made.binaries)
+    with pytest.raises(Refused, match=r"(?s)PAWL-P006.*PAWL-K010"):
+        await run_elsewhere(cluster, replace(other, binaries=rows).sealed())
+    assert cluster.world.changes == []
+    await run_elsewhere(cluster, other.sealed())
+    assert cluster.world.changes
