@@ -5,8 +5,11 @@ from __future__ import annotations
 import pytest
 
 from pawl.adapters.artifacts.catalog import expand
-from pawl.compat.knowledge.checksums import published
+from pawl.compat.knowledge.checksums import Sums, published
 from pawl.compat.knowledge.store import shipped
+from pawl.compat.knowledge.table import table
+from pawl.model.version import Version
+from pawl.rules import etcd
 
 
 @pytest.mark.parametrize("platform", ["linux-amd64", "linux-arm64"])
@@ -22,11 +25,11 @@ def test_every_minor_that_can_be_upgraded_to_has_them(platform: str) -> None:
     assert published("kubernetes", "1.99.0", platform) is None
 
 
-def test_the_newest_etcd_of_each_minor_has_its_sum() -> None:
-    """But for 3.4, which nobody pins any more."""
-    latest = {r.minor: r.latest for r in shipped().releases if r.project == "etcd"}
-    without = [m for m, v in latest.items() if published("etcd", v, "linux-amd64") is None]
-    assert without == ["3.4"]
+def test_every_etcd_minor_has_a_checksum_for_a_release_without_known_bugs() -> None:
+    """Such a release works with only a mirror. Newer ones need the upstream checksum file."""
+    minors = {r.minor for r in shipped().releases if r.project == "etcd"}
+    versions = [Version.parse(row.version) for row in table("sums", Sums) if row.project == "etcd"]
+    assert minors - {str(v.minor_line) for v in versions if not etcd.bad(v)} == {"3.4"}
 
 
 def test_a_released_file_has_the_sum_of_the_table() -> None:

@@ -43,7 +43,12 @@ def test_the_notes_of_a_hop_are_those_of_its_changelog() -> None:
     assert notes("1.37.0", "1.36.0") == ()
     # The notes of each minor on the way, once.
     both = notes("1.35.0", "1.37.0")
-    assert len(both) == len(notes("1.35.0", "1.36.4")) + 4
+    assert len(both) == len(notes("1.35.0", "1.36.999")) + 4
+
+
+def test_minor_upgrade_skips_notes_of_later_patches_of_the_running_minor() -> None:
+    assert [i.prs for i in notes("1.36.0", "1.36.7")] == [(143214,)]
+    assert (143214,) not in [i.prs for i in notes("1.36.0", "1.37.0")]
 
 
 def test_how_far_the_table_reaches_is_told() -> None:
@@ -52,8 +57,10 @@ def test_how_far_the_table_reaches_is_told() -> None:
         return found.missing, found.newer
 
     assert reach("1.36.0", "1.37.1") == ((), ())
-    assert reach("1.36.0", "1.37.3") == ((), ("1.37.2 to 1.37.3",))
-    assert reach("1.37.3", "1.37.4") == ((), ("1.37.4",))
+    read = Version.parse(TABLES.notes_until["1.37"]).patch
+    first, second = f"1.37.{read + 1}", f"1.37.{read + 2}"
+    assert reach("1.36.0", second) == ((), (f"{first} to {second}",))
+    assert reach(first, second) == ((), (second,))
     assert reach("1.36.0", "1.39.0") == (("1.38", "1.39"), ())
 
 
@@ -146,6 +153,15 @@ def test_what_was_not_read_decides_nothing(pr: int) -> None:
     facts = whole()
     short = Facts(facts.state, None, (facts.in_use or ())[1:], ApiFacts())
     assert decide(item(pr), short) is None
+
+
+@pytest.mark.parametrize(
+    ("last", "verdict"), [(2**32 - 2, "does not apply"), (2**32 - 1, "applies")]
+)
+def test_id_range_note_applies_only_to_an_unmappable_range(last: int, verdict: str) -> None:
+    decision = RULES[143214](whole(last_subordinate_id=last))
+    assert decision is not None
+    assert decision[0] == verdict
 
 
 def test_who_may_read_logs_is_named() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 from pathlib import Path
 
 import pytest
@@ -109,9 +110,9 @@ def test_without_the_internet_a_refresh_leaves_the_answer(
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:9")  # nobody listens there
-    assert command(current="1.36.0", at="2026-11-24", refresh=True) == 3
+    assert command(current="1.36.0", at=shipped().as_of, refresh=True) == 3
     said = capsys.readouterr()
-    assert "1.37.2" in said.out
+    assert next(r.latest for r in shipped().releases if r.minor == "1.37") in said.out
     assert "not refreshed:" in said.err
 
 
@@ -200,7 +201,8 @@ def test_the_command_works_offline_and_says_how_old_it_is(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    assert command(current="1.36.0", at="2026-11-24") == 0
+    day = str(datetime.date.fromisoformat(shipped().as_of) + datetime.timedelta(days=27))
+    assert command(current="1.36.0", at=day) == 0
     out = capsys.readouterr().out
     assert f"release data of {shipped().as_of}" in out
     assert "days old" in out

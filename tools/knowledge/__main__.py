@@ -1,20 +1,29 @@
-"""python -m tools.knowledge extract 1.36 1.37 | schemas | scheme | second | releases | notes |
-sums | etcd | conversions | build | check.
+"""Derive the release data. See docs/release-data.md.
 
-Everything but `build` and `check` reads sources from the Go module cache (set GOMODCACHE to keep
-them apart; some 200 MB a minor) or, for `second`, two Python packages. `build` needs only the
-committed extracts; `sums` writes its table at once. `check 1.37` derives a minor again and compares
-bytes.
+    python -m tools.knowledge update [--minor RELEASE] [--modules-only] [--out FILE]
+
+The stages can also run separately:
+
+    extract MINOR... | schemas [MINOR...] | scheme [MINOR...] | second | releases | notes | sums |
+    upstream | etcd | conversions | build | check MINOR...
+
+Most stages read sources from the Go module cache (about 200 MB per minor). `build` needs only the
+committed extracts. `check` derives a minor again and compares the result.
 """
 
 from __future__ import annotations
 
+import json
 import sys
+import time
+
+from pawl.model.dates import iso_date
 
 from . import (
     conversions,
     extract,
     history,
+    manifest,
     notes,
     openapi,
     releases,
@@ -23,7 +32,11 @@ from . import (
     sources,
     sums,
     tables,
+    update,
+    upstream,
 )
+
+CHECKSUMS = tables.DATA / "sums.json"
 
 
 def main(argv: list[str]) -> int:
@@ -34,14 +47,19 @@ def main(argv: list[str]) -> int:
                 number = int(text.split(".")[1])
                 extract.path(number).write_bytes(extract.encode(extract.minor(number)))
                 print(f"1.{number}: {extract.path(number).stat().st_size} bytes")
-        case ["schemas"]:
-            found = {
-                n: openapi.schema(openapi.load(sources.kubernetes(n)["k8s.io/kubernetes"][1]))
-                for n in tables.MINORS
-            }
+        case ["update", *options]:
+            return update.main(options)
+        case ["schemas", *minors]:
+            old = history.load()
+            found = {n: history.at(old, n) for n in tables.MINORS}
+            for n in _numbers(minors):
+                directory = sources.directories(n)["k8s.io/kubernetes"]
+                found[n] = openapi.schema(openapi.load(directory))
             history.FILE.write_bytes(extract.encode(history.merge(found)))
-        case ["scheme"]:
-            read = {n: scheme.kinds(sources.directories(n)) for n in tables.MINORS}
+        case ["scheme", *minors]:
+            kinds = scheme.load()
+            read = {n: scheme.at(kinds, n) for n in tables.MINORS}
+            read |= {n: scheme.kinds(sources.directories(n)) for n in _numbers(minors)}
             scheme.FILE.write_bytes(extract.encode(scheme.merge(read)))
         case ["second"]:
             (extract.EXTRACTS / "validate.json").write_bytes(extract.encode(second.kinds()))
@@ -50,7 +68,13 @@ def main(argv: list[str]) -> int:
         case ["notes"]:
             (extract.EXTRACTS / "notes.json").write_bytes(extract.encode(notes.table()))
         case ["sums"]:
-            (tables.DATA / "sums.json").write_bytes(tables.encode(sums.table()))
+            CHECKSUMS.write_bytes(tables.encode(sums.table(json.loads(CHECKSUMS.read_bytes()))))
+        case ["upstream"]:
+            known = json.loads(CHECKSUMS.read_bytes())
+            newest = json.loads((extract.EXTRACTS / "releases.json").read_bytes())["rows"]
+            CHECKSUMS.write_bytes(
+                tables.encode(sums.merge(known, upstream.missing_checksums(newest, known)))
+            )
         case ["etcd"]:
             for line in sources.ETCD:
                 place = extract.EXTRACTS / f"etcd-{line}.json"
@@ -65,12 +89,18 @@ def main(argv: list[str]) -> int:
                 (tables.DATA / name).write_bytes(data)
                 rows = data.count(b"\n") - 2
                 print(f"{name}: {rows} rows, {len(data)} bytes")
+            manifest.stamp(iso_date(time.time()))
         case ["check", *minors] if minors:
             return check([int(text.split(".")[1]) for text in minors])
         case _:
             print(__doc__)
             return 4
     return 0
+
+
+def _numbers(minors: list[str]) -> list[int]:
+    """Return the minor numbers in "1.37" and the like; all minors for an empty list."""
+    return [int(text.split(".")[1]) for text in minors] or list(tables.MINORS)
 
 
 def built() -> dict[str, bytes]:

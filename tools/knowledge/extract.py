@@ -15,6 +15,7 @@ from . import goread, openapi, sources
 
 EXTRACTS = Path(__file__).resolve().parent / "extracts"
 
+_API_MODULES = ("k8s.io/api", "k8s.io/apiextensions-api", "k8s.io/kube-aggregator")
 _LIFECYCLE = re.compile(
     r"func \(in \*(\w+)\) APILifecycle(Introduced|Deprecated|Removed)\(\) "
     r"\(major, minor int\) \{\s*return (\d+), (\d+)"
@@ -79,7 +80,7 @@ def lifecycle(dirs: dict[str, Path]) -> dict[str, dict[str, str]]:
     """The APILifecycle functions: "group/version/Kind" -> introduced, deprecated, removed,
     replacement. Lists are left out: they follow their kind."""
     out: dict[str, dict[str, str]] = {}
-    for name in ("k8s.io/api", "k8s.io/apiextensions-apiserver", "k8s.io/kube-aggregator"):
+    for name in dirs.keys() & {*_API_MODULES, "k8s.io/apiextensions-apiserver"}:
         for file in sorted(dirs[name].glob("**/*lifecycle*.go")):
             register = file.parent / "register.go"
             if not register.exists() or not (group := GROUP.search(register.read_text())):
@@ -135,7 +136,7 @@ def configuration_packages(dirs: dict[str, Path]) -> list[str]:
     named after a version, but the served APIs themselves."""
     out = []
     for name, directory in dirs.items():
-        if name in ("k8s.io/api", "k8s.io/apimachinery", "k8s.io/kube-aggregator"):
+        if name in (*_API_MODULES, "k8s.io/apimachinery"):
             continue
         for file in directory.glob("**/register.go"):
             where = file.parent.relative_to(directory).as_posix()

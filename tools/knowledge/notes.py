@@ -6,7 +6,6 @@ rule of their own (`pawl.compat.changelog.decisions`). `pawl changelog` reads th
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import msgspec
@@ -17,26 +16,21 @@ from pawl.model.release_notes import URGENT
 from pawl.model.version import Version
 
 from . import sources
-from .releases import CHANGELOG_SOURCES, FIRST
-
-NAME = re.compile(r"CHANGELOG-1\.(\d+)\.md")
+from .releases import FIRST
 
 
 def table() -> dict[str, Any]:
     """{"until": minor -> its newest release that was read, "notes": rows}."""
-    texts: dict[int, str] = {}
-    where: dict[int, str] = {}
-    for version in CHANGELOG_SOURCES:
-        directory = sources.module("k8s.io/kubernetes", version) / "CHANGELOG"
-        for file in sorted(directory.glob("CHANGELOG-1.*.md")):
-            match = NAME.fullmatch(file.name)
-            if match and int(match[1]) >= FIRST:
-                texts[int(match[1])] = file.read_text()
-                where[int(match[1])] = f"{file.name} in k8s.io/kubernetes {version}"
+    files = {minor: file for minor, file in sources.changelogs().items() if minor >= FIRST}
+    where = {minor: origin for minor, (origin, _) in files.items()}
+    texts = {minor: text for minor, (_, text) in files.items()}
     until = {}
-    for minor, text in sorted(texts.items()):
-        read = [v for v, _ in releases(text) if not v.pre and v.minor == minor]
-        until[f"1.{minor}"] = str(max(read))
+    for minor, text in texts.items():
+        # The source of a minor's first release does not contain the final notes of that release.
+        if read := [v for v, _ in releases(text) if not v.pre and v.minor == minor]:
+            until[f"1.{minor}"] = str(max(read))
+        else:
+            print(f"The release notes of 1.{minor} are not final yet; pawl will report PAWL-K002.")
     newest = max(Version.parse(v) for v in until.values())
     items = between(texts.values(), Version(1, FIRST - 1, 9999), newest)
     rows = [

@@ -23,8 +23,6 @@ ANNOUNCED = {
     # https://kubernetes.io/blog/2019/12/09/kubernetes-1-17-release-announcement/
     (17, 0): "2019-12-09",
 }
-CHANGELOG_SOURCES = ("v1.37.0", "v1.37.2")
-"""Read for the CHANGELOG files: a .0 carries those of all older minors, a patch its own only."""
 
 
 def months_after(day: str, months: int) -> str:
@@ -42,13 +40,10 @@ def patches() -> dict[int, dict[int, str]]:
             major, minor, patch = version[1:].split(".")
             if (major == "1" or name != "kubernetes") and int(minor) >= FIRST:
                 found.setdefault(int(minor), {}).setdefault(int(patch), f"module k8s.io/{name}")
-    for version in CHANGELOG_SOURCES:
-        changelogs = sources.module("k8s.io/kubernetes", version) / "CHANGELOG"
-        for file in sorted(changelogs.glob("CHANGELOG-1.*.md")):
-            for minor, patch in _HEADING.findall(file.read_text()):
-                if int(minor) >= FIRST:
-                    known = found.setdefault(int(minor), {})
-                    known.setdefault(int(patch), f"CHANGELOG-1.{minor}.md")
+    for _, text in sources.changelogs().values():
+        for minor, patch in _HEADING.findall(text):
+            if int(minor) >= FIRST:
+                found.setdefault(int(minor), {}).setdefault(int(patch), f"CHANGELOG-1.{minor}.md")
     return found
 
 
@@ -70,6 +65,7 @@ def table() -> dict[str, Any]:
     rows = []
     for minor, known in sorted(patches().items()):
         if minor > sources.LAST_MINOR:
+            print(f"Kubernetes 1.{minor} is tagged. Add it with `update --minor 1.{minor}.0`.")
             continue
         latest = max(known)
         first = day(minor, 0)

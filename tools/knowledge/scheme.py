@@ -21,6 +21,7 @@ MODULES = ("k8s.io/kubernetes", "k8s.io/apiextensions-apiserver", "k8s.io/kube-a
 """What is linked into kube-apiserver and installs API groups."""
 
 _IMPORT = re.compile(r'^\s*(?:(\w+) )?"(k8s\.io/[^"]+)"', re.M)
+_TYPES_MODULE = re.compile(r'"(k8s\.io/(?:api|apiextensions-api))/([^"]+)"')
 _ADDED = re.compile(r"(\w+)\.AddToScheme\b")
 _TYPE = re.compile(r"&(\w+)\{\}")
 _VERSION = re.compile(r"v\d+((alpha|beta)\d+)?")
@@ -44,8 +45,8 @@ def _registrations(dirs: Mapping[str, Path]) -> Iterator[Path]:
                 if not _VERSION.fullmatch(where.name):
                     continue  # the internal version
                 own = dirs[module] / where.relative_to(module) / "register.go"
-                elsewhere = re.search(r'"k8s\.io/api/([^"]+)"', own.read_text())
-                yield dirs["k8s.io/api"] / elsewhere[1] / "register.go" if elsewhere else own
+                moved = _TYPES_MODULE.search(own.read_text())
+                yield dirs[moved[1]] / moved[2] / "register.go" if moved else own
 
 
 def _registered(file: Path) -> Iterator[str]:

@@ -13,11 +13,17 @@ import os
 import subprocess
 from pathlib import Path
 
-FIRST_MINOR, LAST_MINOR = 15, 37
+PINS = Path(__file__).with_name("pins.json")
+NEWEST_TAG: str = json.loads(PINS.read_bytes())["kubernetes"]
+"""The release from which the newest minor is derived. `update --minor` sets it."""
+FIRST_MINOR, LAST_MINOR = 15, int(NEWEST_TAG.split(".")[1])
 """1.15 is read only to know what 1.16 took away."""
+
+SUPPORTED_MINORS = 3
 
 STAGING = (
     "api",
+    "apiextensions-api",
     "apiextensions-apiserver",
     "apimachinery",
     "apiserver",
@@ -33,7 +39,7 @@ STAGING = (
 )
 FIRST_TAG = {15: "v0.15.7", 16: "v0.16.4"}
 """v0.N.P tags begin with these patches."""
-EXISTS_FROM = {"controller-manager": 20}
+EXISTS_FROM = {"controller-manager": 20, "apiextensions-api": 38}
 ETCD = {
     "3.4": ("go.etcd.io/etcd", "v0.5.0-alpha.5.0.20200910180754-dd1b699fc489"),
     "3.5": ("go.etcd.io/etcd/server/v3", "v3.5.33"),
@@ -62,6 +68,11 @@ def module(name: str, version: str) -> Path:
     Raises LookupError with the go command's own words when it cannot be had.
     """
     answer = json.loads(go("mod", "download", "-json", f"{name}@{version}"))
+    if "Zip" in answer and "requires go >=" in answer.get("Error", ""):
+        # Go has verified and unpacked the module. Reading its source needs no newer toolchain.
+        directory = Path(go("env", "GOMODCACHE").strip(), f"{name}@{version}")
+        if directory.is_dir():
+            return directory
     if "Dir" not in answer:
         raise LookupError(f"{name}@{version}: {answer.get('Error', 'no source')}")
     return Path(answer["Dir"])
@@ -76,12 +87,13 @@ def versions(name: str) -> tuple[str, ...]:
 @functools.cache
 def kubernetes(minor: int) -> dict[str, tuple[str, Path]]:
     """Import path prefix -> (version, directory) of everything that makes up a minor."""
-    found = {"k8s.io/kubernetes": (f"v1.{minor}.0", module("k8s.io/kubernetes", f"v1.{minor}.0"))}
+    tag = NEWEST_TAG if minor == LAST_MINOR else f"v1.{minor}.0"
+    found = {"k8s.io/kubernetes": (tag, module("k8s.io/kubernetes", tag))}
     for name in STAGING:
         if minor < EXISTS_FROM.get(name, 0):
             continue
         path = f"k8s.io/{name}"
-        wanted = FIRST_TAG.get(minor, f"v0.{minor}.0")
+        wanted = FIRST_TAG.get(minor, tag.replace("v1.", "v0.", 1))
         try:
             found[path] = (wanted, module(path, wanted))
         except LookupError:
@@ -92,6 +104,25 @@ def kubernetes(minor: int) -> dict[str, tuple[str, Path]]:
                 except LookupError:
                     continue
     return found
+
+
+@functools.cache
+def changelogs() -> dict[int, tuple[str, str]]:
+    """Return the most recent CHANGELOG of each minor, as its origin and its text.
+
+    The first release of a minor contains the files of all older minors. A patch release contains
+    only its own, which ends with the previous patch.
+    """
+    name, tags = "k8s.io/kubernetes", [NEWEST_TAG]
+    for minor in range(LAST_MINOR - SUPPORTED_MINORS + 1, LAST_MINOR + 1):
+        tags += [v for v in versions(name) if v.startswith(f"v1.{minor}.")][-1:]
+    found: dict[int, tuple[str, str]] = {}
+    for tag in tags:
+        for file in sorted(module(name, tag).glob("CHANGELOG/CHANGELOG-1.*.md")):
+            minor, text = int(file.name.split(".")[1]), file.read_text()
+            if minor not in found or text.count("\n# v1.") > found[minor][1].count("\n# v1."):
+                found[minor] = (f"{file.name} in {name} {tag}", text)
+    return dict(sorted(found.items()))
 
 
 def directories(minor: int) -> dict[str, Path]:

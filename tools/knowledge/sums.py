@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import re
 import zipfile
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ import yaml
 from pawl.compat.changelog.parse import releases
 
 from . import sources
-from .releases import CHANGELOG_SOURCES, FIRST
+from .releases import FIRST
 
 KOPS = "v1.37.0"
 BINARIES = (
@@ -38,10 +39,26 @@ _ARCHIVE = re.compile(
 )
 
 
-def table() -> list[dict[str, Any]]:
-    rows = {
-        _key(row): row for row in (*_archives(), *_binaries(), *json.loads(CURATED.read_text()))
-    }
+def table(known: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the known rows with those of the Go modules and the curated file added."""
+    return merge(known, (*json.loads(CURATED.read_text()), *_binaries(), *_archives()))
+
+
+def merge(known: Iterable[dict[str, Any]], new: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the known rows and the new ones, sorted. A known checksum never changes.
+
+    Raises:
+        ValueError: Two sources have different checksums for the same file.
+    """
+    rows = {_key(row): row for row in known}
+    for row in new:
+        kept = rows.setdefault(_key(row), row)
+        for field in {"archive", "binaries"} & kept.keys() & row.keys():
+            if kept[field] != row[field]:
+                raise ValueError(
+                    f"{row['project']} {row['version']} {row['platform']}: the checksums from "
+                    f"{kept['source']} and {row['source']} differ"
+                )
     return [rows[key] for key in sorted(rows)]
 
 
@@ -51,22 +68,20 @@ def _key(row: dict[str, Any]) -> tuple[Any, ...]:
 
 def _archives() -> list[dict[str, Any]]:
     rows = []
-    for module in CHANGELOG_SOURCES:
-        directory = sources.module("k8s.io/kubernetes", module) / "CHANGELOG"
-        for file in sorted(directory.glob("CHANGELOG-1.*.md")):
-            for version, notes in releases(file.read_text()):
-                if version.pre or version.minor < FIRST:
-                    continue
-                for arch, digest in _ARCHIVE.findall(notes):
-                    rows.append(
-                        {
-                            "project": "kubernetes",
-                            "version": str(version),
-                            "platform": f"linux-{arch}",
-                            "archive": f"sha512:{digest}",
-                            "source": f"{file.name} in k8s.io/kubernetes {module}",
-                        }
-                    )
+    for origin, text in sources.changelogs().values():
+        for version, notes in releases(text):
+            if version.pre or version.minor < FIRST:
+                continue
+            for arch, digest in _ARCHIVE.findall(notes):
+                rows.append(
+                    {
+                        "project": "kubernetes",
+                        "version": str(version),
+                        "platform": f"linux-{arch}",
+                        "archive": f"sha512:{digest}",
+                        "source": origin,
+                    }
+                )
     return rows
 
 

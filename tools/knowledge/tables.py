@@ -323,8 +323,10 @@ class Builder:
             yield {"path": path, "when": "new"}
 
     def _compare_second(self, names: Iterable[str]) -> None:
+        last = max(minors[-1] for minors in self.validate.values())
+        covered = [n for n in MINORS if n <= last]
         for kind in sorted({*names, *self.validate}):
-            for n in MINORS:
+            for n in covered:
                 mine, second = (
                     self.definition(kind, n) is not None,
                     n in self.validate.get(kind, ()),

@@ -128,6 +128,7 @@ class Gathered:
         self._unread: list[Unread] = []
         self._runtime = ""
         self._selinux: SELinux = ""
+        self._last_id = 0
         self._mounts: dict[str, dict[str, str]] = {}
         self._asked: set[tuple[str, str]] = {("kubelet", STATIC_PODS)}
         self._environments: set[str] = set()
@@ -159,6 +160,8 @@ class Gathered:
                     self._runtime = f"{name} {found[1]}"
             case "selinux", ["disabled" | "permissive" | "enforcing" as state]:
                 self._selinux = state
+            case "subordinate-ids", [start, count]:
+                self._last_id = max(self._last_id, min(int(start) + int(count) - 1, 2**32))
             case "unread", [path, why]:
                 self._unread.append(Unread(source=path, why=why))
             case "got", [number, data]:
@@ -276,6 +279,7 @@ class Gathered:
             api_references=tuple(self._references),
             runtime=self._runtime,
             selinux=self._selinux,
+            last_subordinate_id=self._last_id,
             unread=tuple(dict.fromkeys(self._unread)),
         )
         return Reading(use=use, contents=self._contents)

@@ -48,6 +48,9 @@ running() { # COMPONENT MAIN_PID CGROUP: the component's own process, of those t
 first() {
 	command -v containerd >/dev/null 2>&1 && say runtime containerd "$(containerd --version 2>/dev/null)"
 	command -v crio >/dev/null 2>&1 && say runtime cri-o "$(crio --version 2>/dev/null | head -n 1)"
+	grep -hsE '^kubelet:[0-9]{1,20}:[0-9]{1,20}$' /etc/subuid /etc/subgid | while IFS=: read -r _ start count; do
+		say subordinate-ids "$start" "$count"
+	done
 	case $(cat /sys/fs/selinux/enforce 2>/dev/null) in
 	1) say selinux enforcing ;;
 	0) say selinux permissive ;;

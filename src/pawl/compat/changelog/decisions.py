@@ -78,6 +78,23 @@ def selinux_mount(facts: Facts) -> Decision | None:
     return _verdict(on, f"SELinux is disabled on all {len(kubelets)} hosts with a kubelet")
 
 
+@rule(143214, 143215)
+def subordinate_ids(facts: Facts) -> Decision | None:
+    """1.35.11 and 1.36.7: the kubelet does not start if its ID range reaches 2^32-1.
+
+    The note's other case, a pod that was assigned that ID, is resolved by draining the node.
+    """
+    kubelets = list(_kubelets(facts))
+    if not facts.files_read or not kubelets:
+        return None
+    invalid = [
+        f"the kubelet's range in /etc/subuid or /etc/subgid on {u.host} reaches ID 4294967295"
+        for u in kubelets
+        if u.last_subordinate_id >= 2**32 - 1
+    ]
+    return _verdict(invalid, "no kubelet has a subordinate ID range that reaches 4294967295")
+
+
 def _off_by_default(api: str) -> Rule:
     """Return a rule for an API that is only in use if a server is told to serve it."""
     group, _, version = api.partition("/")

@@ -1,7 +1,7 @@
 """The urgent notes between two releases out of the shipped table, and how far it reaches.
 
-303 patch releases of 1.16 to 1.37 hold one urgent note in all (a vulnerability, 1.16.13), so the
-notes of a patch release that are newer than the table are a smaller hole than those of a minor.
+Patch releases rarely contain urgent notes, so unread notes of a patch release are a smaller gap
+than those of a minor.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def urgent(knowledge: Knowledge, since: Version, to: Version) -> Shipped:
     items = tuple(
         note
         for note in knowledge.notes
-        if any(since < Version.parse(v) <= to for v in (note.version, *note.also))
+        if any(_reached(Version.parse(v), since, to) for v in (note.version, *note.also))
     )
     missing: list[str] = []
     newer: list[str] = []
@@ -44,6 +44,16 @@ def urgent(knowledge: Knowledge, since: Version, to: Version) -> Shipped:
             newer.append(f"{_next(first)} to {to}" if _next(first) != to else str(to))
         minor = minor + 1
     return Shipped(items=items, missing=tuple(missing), newer=tuple(newer))
+
+
+def _reached(release: Version, since: Version, to: Version) -> bool:
+    """Return whether an upgrade brings in the changes of `release`.
+
+    A minor upgrade skips later patches of the running minor, which can be newer than the target. If
+    the target contains the same change, the notes of its own minor list it.
+    """
+    skipped = release.minor_line == since.minor_line != to.minor_line
+    return since < release <= to and not skipped
 
 
 def _next(version: Version) -> Version:

@@ -96,6 +96,8 @@ class HostUse(Fact, frozen=True, kw_only=True):
     api_references: tuple[ApiReference, ...] = ()
     runtime: str = ""
     selinux: SELinux = ""
+    last_subordinate_id: int = 0
+    """The highest ID that /etc/subuid or /etc/subgid assigns to the user `kubelet`; 0 for none."""
     unread: tuple[Unread, ...] = ()
 
     @property

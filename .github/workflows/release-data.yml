@@ -1,0 +1,39 @@
+# Regenerates the release data and proposes it in a pull request (docs/release-data.md).
+# The repository must allow GitHub Actions to create pull requests. This workflow has no signing key:
+# a maintainer signs the bundle after reviewing the change.
+name: release-data
+on:
+  schedule:
+    - cron: "17 5 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+concurrency: release-data
+jobs:
+  update:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    permissions:
+      contents: write
+      pull-requests: write
+    steps:
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+        with:
+          persist-credentials: false
+      - run: tools/setup python python -m tools.knowledge update | tee -a "$GITHUB_STEP_SUMMARY"
+        shell: bash # enables pipefail
+      - name: Open or update the pull request
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          if git diff --quiet; then exit 0; fi
+          git switch -C release-data
+          git -c user.name='github-actions[bot]' \
+            -c user.email='github-actions[bot]@users.noreply.github.com' \
+            commit -am 'Update the release data'
+          gh auth setup-git
+          git push --force origin release-data
+          if [ -z "$(gh pr list --head release-data --json number --jq '.[].number')" ]; then
+            gh pr create --head release-data --title 'Update the release data' \
+              --body 'Follow the review checklist in docs/release-data.md before you merge.'
+          fi

@@ -1,0 +1,56 @@
+"""The maintainer command that regenerates the release data."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+from pawl.compat.knowledge import bundle
+from support_releases import release_place
+
+sys.path.insert(0, str(Path(__file__).parents[2]))
+
+from tools.knowledge import manifest, sums, upstream
+
+A, B = "a" * 64, "b" * 64
+
+
+def test_version_was_increased_after_the_last_change_to_a_table() -> None:
+    stamped = json.loads(bundle.MANIFEST.read_bytes())["sha256"]
+    assert stamped == manifest.digest(), "run `python -m tools.knowledge build`"
+
+
+def test_bundle_contains_every_table() -> None:
+    assert set(bundle.DATA.glob("*.json")) - set(bundle.BUILT_IN.values()) == {bundle.MANIFEST}
+
+
+def test_known_checksum_never_changes() -> None:
+    known = {"project": "etcd", "version": "3.7.1", "platform": "linux-amd64", "source": "old"}
+    known["archive"] = f"sha256:{A}"
+    assert sums.merge([known], [known | {"source": "new"}]) == [known]
+    with pytest.raises(ValueError, match="from old and new differ"):
+        sums.merge([known], [known | {"source": "new", "archive": f"sha256:{B}"}])
+
+
+def test_missing_checksums_come_from_upstream_once_a_release_is_published(tmp_path: Path) -> None:
+    (tmp_path / "v3.7.9").mkdir()
+    lines = f"{A}  etcd-v3.7.9-linux-amd64.tar.gz\n{B}  etcd-v3.7.9-linux-arm64.tar.gz\n"
+    (tmp_path / "v3.7.9/SHA256SUMS").write_text(lines)
+    (directory := tmp_path / "v1.37.9/bin/linux/amd64").mkdir(parents=True)
+    for name in sums.BINARIES:
+        (directory / f"{name}.sha256").write_text(B)
+    releases = [
+        {"project": "etcd", "minor": "3.7", "latest": "3.7.9"},
+        {"project": "etcd", "minor": "3.6", "latest": "3.6.99"},
+        {"project": "kubernetes", "minor": "1.37", "latest": "1.37.9"},
+    ]
+    known = [{"project": "etcd", "version": "3.7.9", "platform": "linux-arm64"}]
+    with release_place(tmp_path) as site:
+        etcd, kubernetes = upstream.missing_checksums(
+            releases, known, {"etcd": site, "kubernetes": site}
+        )
+    assert (etcd["platform"], etcd["archive"]) == ("linux-amd64", f"sha256:{A}")
+    assert kubernetes["binaries"] == dict.fromkeys(sums.BINARIES, B)
