@@ -9,10 +9,10 @@ _pawl() {
   prev="${COMP_WORDS[COMP_CWORD-1]}"
 
   # Build list of options that take values (to skip their arguments)
-  local options_with_values='--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
+  local options_with_values='--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
 
   # Build list of all valid command names (to distinguish from positionals)
-  local all_commands='abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report restore resume revert rollback run runs scan schema serve snapshot ssh start status stop stored support-bundle terraform up verify versions waive watch watch-upgrade work workloads'
+  local all_commands='abort add apply approve artifact changelog check completion config configurations coverage data demands demo disagreements down etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report restore resume revert rollback run runs scan schema serve snapshot ssh start status stop stored support-bundle terraform up update verify versions waive watch watch-upgrade work workloads'
 
   # Detect command path by collecting valid command words only
   local -a cmd_path=()
@@ -74,7 +74,7 @@ _pawl() {
           [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
         done
       else
-        local -a _c=("versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "lab" "demo" "init" "config" "terraform" "artifact" "completion" "status" "plan" "waive" "workloads" "approve" "run" "pause" "resume" "abort" "rollback" "etcd" "runs" "fleet" "serve" "report" "watch-upgrade" "support-bundle" "verify" "gitops" "probe")
+        local -a _c=("versions" "changelog" "lint" "scan" "inventory" "watch" "knowledge" "lab" "demo" "init" "config" "terraform" "artifact" "data" "completion" "status" "plan" "waive" "workloads" "approve" "run" "pause" "resume" "abort" "rollback" "etcd" "runs" "fleet" "serve" "report" "watch-upgrade" "support-bundle" "verify" "gitops" "probe")
         local _q
         COMPREPLY=()
         for _x in "${_c[@]}"; do
@@ -269,6 +269,23 @@ _pawl() {
             done
           else
             local -a _c=("check" "schema" "reference")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          fi
+          ;;
+        "data")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            local -a _c=("status" "update")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -630,7 +647,7 @@ _pawl() {
           ;;
         "plan")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--to" "--etcd" "--strategy" "--only" "--pool" "--single-step" "--release" "--scan" "--no-scan" "--hosts" "--no-hosts" "--binaries" "--no-binaries" "--changelog" "--no-changelog" "--inventory" "--no-inventory" "--from-state" "--by" "--out" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--to" "--etcd" "--strategy" "--only" "--pool" "--single-step" "--allow-untested" "--release" "--scan" "--no-scan" "--hosts" "--no-hosts" "--binaries" "--no-binaries" "--changelog" "--no-changelog" "--inventory" "--no-inventory" "--from-state" "--by" "--out" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1682,6 +1699,87 @@ _pawl() {
             done
           else
             COMPREPLY=()
+          fi
+          ;;
+        "data status")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--output" "-o" "--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            local _value_prev="${prev}"
+            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
+              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
+            fi
+            case "$_value_prev" in
+              --output)
+                local -a _c=("table" "json" "yaml")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              -o)
+                local -a _c=("table" "json" "yaml")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              *)
+                COMPREPLY=()
+                ;;
+            esac
+          fi
+          ;;
+        "data update")
+          if [[ ${cur} == -* ]]; then
+            local -a _c=("--from" "--key" "--sha256" "--output" "-o" "--help" "-h" "--version")
+            local _q
+            COMPREPLY=()
+            for _x in "${_c[@]}"; do
+              [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+            done
+          else
+            local _value_prev="${prev}"
+            if [[ "$_value_prev" == "=" && $COMP_CWORD -ge 2 ]]; then
+              _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
+            fi
+            case "$_value_prev" in
+              --from)
+                COMPREPLY=()
+                ;;
+              --key)
+                COMPREPLY=( $(compgen -f -- "${cur}") )
+                ;;
+              --sha256)
+                COMPREPLY=()
+                ;;
+              --output)
+                local -a _c=("table" "json" "yaml")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              -o)
+                local -a _c=("table" "json" "yaml")
+                local _q
+                COMPREPLY=()
+                for _x in "${_c[@]}"; do
+                  [[ "$_x" == "${cur}"* ]] && { printf -v _q '%q' "$_x"; COMPREPLY+=("$_q"); }
+                done
+                ;;
+              *)
+                COMPREPLY=()
+                ;;
+            esac
           fi
           ;;
         "etcd restore")

@@ -5,8 +5,8 @@
 function __fish_pawl_using_command
     set -l cmd (commandline -opc)
     set -l subcommands
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
-    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage demands demo disagreements down etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report restore resume revert rollback run runs scan schema serve snapshot ssh start status stop stored support-bundle terraform up verify versions waive watch watch-upgrade work workloads'
+    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
+    set -l all_commands 'abort add apply approve artifact changelog check completion config configurations coverage data demands demo disagreements down etcd fetch fields flags fleet gates gitops import in-tree init inventory knowledge kubeconfig lab lint list load machine pack pause plan plugins power-off power-on probe promote prune reboot reference releases removals remove replace report restore resume revert rollback run runs scan schema serve snapshot ssh start status stop stored support-bundle terraform up update verify versions waive watch watch-upgrade work workloads'
     set -l skip_next 0
     # Extract command words (only real subcommand names) from command line
     set -e cmd[1]
@@ -45,7 +45,7 @@ end
 function __fish_pawl_positional_index
     set -l cmd (commandline -opc)
     set -l path_len $argv[1]
-    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
+    set -l options_with_values '--accept --ack --acks --addons --after --at --audit --audit-days --audit-log --binary --branch --by --cluster --config --control-planes --corrections --cri-o --current --days --directory --epoch --etcd --etcd-from --etcd-members --etcd-to --exclude --expires --fail-on --flag --fleet --from --from-state --gate --go-cache --into --inventory --jump --key --known-hosts --kube-version --kubeconfig --kubernetes --layout --listen --load-balancer --manifests --max-gb --max-hours --min-age --min-patch-age --minutes --name --new --node --node-strategy --note --now --only --out --output --owners --phase --pool --processor --rate --reason --release --revision --role --scrape --seconds --sha256 --source --ssh-config --ssh-key --ssh-port --ssh-user --state --strategy --surge --target --to --to-step --token --topology --waivers --why --windows --workers -c -f -k -o'
     set -l skip_next 0
     set -l consumed_path 0
     set -l count 0
@@ -84,6 +84,7 @@ complete -c pawl -n __fish_use_subcommand -a 'init' -d 'Write pawl.yaml from wha
 complete -c pawl -n __fish_use_subcommand -a 'config' -d 'Check the configuration, print its schema and its reference.'
 complete -c pawl -n __fish_use_subcommand -a 'terraform' -d 'Machines that Terraform or OpenTofu declares.'
 complete -c pawl -n __fish_use_subcommand -a 'artifact' -d 'Fetch and keep the binaries of Kubernetes and etcd, each verified by its SHA-25…'
+complete -c pawl -n __fish_use_subcommand -a 'data' -d 'Show and update the data about Kubernetes and etcd releases.'
 complete -c pawl -n __fish_use_subcommand -a 'completion' -d 'Print the completion script of SHELL.'
 complete -c pawl -n __fish_use_subcommand -a 'status' -d 'Show what runs now, read live from every component at its own address.'
 complete -c pawl -n __fish_use_subcommand -a 'plan' -d 'Compute a plan: every step with its reason, risk, time, and the way back that i…'
@@ -229,6 +230,31 @@ complete -c pawl -n '__fish_pawl_using_command config reference' -l version -d '
 complete -c pawl -n '__fish_pawl_using_command config schema' -l help -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command config schema' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command config schema' -l version -d 'Display application version.'
+
+# Subcommands for: data
+complete -c pawl -n '__fish_pawl_using_command data' -a 'status' -d 'Show the version and age of the release data. The exit code is 1 if it is outda…'
+complete -c pawl -n '__fish_pawl_using_command data' -a 'update' -d 'Verify a release data bundle and install it if it is newer than the data in use.'
+# Options for: data
+complete -c pawl -n '__fish_pawl_using_command data' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command data' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command data' -l version -d 'Display application version.'
+
+# Options for: data status
+complete -c pawl -n '__fish_pawl_using_command data status' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command data status' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command data status' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command data status' -l output -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command data status' -s o -x -a 'table json yaml' -d 'How to print it.'
+
+# Options for: data update
+complete -c pawl -n '__fish_pawl_using_command data update' -l help -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command data update' -s h -d 'Display this message and exit.'
+complete -c pawl -n '__fish_pawl_using_command data update' -l version -d 'Display application version.'
+complete -c pawl -n '__fish_pawl_using_command data update' -l from -r -d 'An HTTPS URL or a file; default: $PAWL_DATA_URL.'
+complete -c pawl -n '__fish_pawl_using_command data update' -l key -r -F -d 'The Ed25519 public key (PEM) that verifies SOURCE.sig.'
+complete -c pawl -n '__fish_pawl_using_command data update' -l sha256 -r -d 'The bundle'\''s expected SHA-256.'
+complete -c pawl -n '__fish_pawl_using_command data update' -l output -x -a 'table json yaml' -d 'How to print it.'
+complete -c pawl -n '__fish_pawl_using_command data update' -s o -x -a 'table json yaml' -d 'How to print it.'
 
 # Options for: demo
 complete -c pawl -n '__fish_pawl_using_command demo' -l help -d 'Display this message and exit.'
@@ -706,6 +732,7 @@ complete -c pawl -n '__fish_pawl_using_command plan' -l strategy -r -d 'PART=HOW
 complete -c pawl -n '__fish_pawl_using_command plan' -l only -r -d 'Only these parts: etcd, control-plane, nodes.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l pool -r -d 'Only the nodes of this pool.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l single-step -d 'No emulation first: gives up the way back.'
+complete -c pawl -n '__fish_pawl_using_command plan' -l allow-untested -d 'Plan a minor that the release data does not cover.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l release -r -d 'Exact release of a minor: 1.37=1.37.3.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l scan -d 'Scan the API'\''s objects for what goes away.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l no-scan -d 'Scan the API'\''s objects for what goes away.'

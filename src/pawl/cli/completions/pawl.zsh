@@ -27,6 +27,7 @@ _cyclopts_pawl() {
         'config:Check the configuration, print its schema and its reference.'
         'terraform:Machines that Terraform or OpenTofu declares.'
         'artifact:Fetch and keep the binaries of Kubernetes and etcd, each verified by its SHA-25…'
+        'data:Show and update the data about Kubernetes and etcd releases.'
         'completion:Print the completion script of SHELL.'
         'status:Show what runs now, read live from every component at its own address.'
         'plan:Compute a plan\: every step with its reason, risk, time, and the way back that i…'
@@ -1161,6 +1162,69 @@ _cyclopts_pawl() {
               ;;
           esac
           ;;
+        data)
+          _arguments -C \
+            '--help[Display this message and exit.]' \
+            '-h[Display this message and exit.]' \
+            '--version[Display application version.]' \
+            '1: :->cmds' \
+            '*::arg:->args'
+
+          case $state in
+            cmds)
+              local -a commands
+              commands=(
+                'status:Show the version and age of the release data. The exit code is 1 if it is outda…'
+                'update:Verify a release data bundle and install it if it is newer than the data in use.'
+              )
+              _describe -t commands 'command' commands
+              ;;
+            args)
+              case $words[1] in
+                status)
+                  case ${words[CURRENT]} in
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    "*--output[How to print it.]:output:(table json yaml)" \
+                    "*-o[How to print it.]:o:(table json yaml)" \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+                update)
+                  case ${words[CURRENT]} in
+                    --key=*)
+                      compset -P '--key='
+                      _files
+                      return
+                      ;;
+                    --output=*)
+                      compset -P '--output='
+                      compadd -- 'table' 'json' 'yaml'
+                      return
+                      ;;
+                  esac
+                  _arguments \
+                    '*--from[An HTTPS URL or a file; default\: \$PAWL_DATA_URL.]:from' \
+                    '*--key[The Ed25519 public key (PEM) that verifies SOURCE.sig.]:key:_files' \
+                    '*--sha256[The bundle'\''s expected SHA-256.]:sha256' \
+                    "*--output[How to print it.]:output:(table json yaml)" \
+                    "*-o[How to print it.]:o:(table json yaml)" \
+                    '--help[Display this message and exit.]' \
+                    '-h[Display this message and exit.]' \
+                    '--version[Display application version.]'
+
+                  ;;
+              esac
+              ;;
+          esac
+          ;;
         completion)
           _arguments \
             "1:SHELL:(bash zsh fish)" \
@@ -1223,6 +1287,7 @@ _cyclopts_pawl() {
             '*--only[Only these parts\: etcd, control-plane, nodes.]:only' \
             '*--pool[Only the nodes of this pool.]:pool' \
             '--single-step[No emulation first\: gives up the way back.]' \
+            '--allow-untested[Plan a minor that the release data does not cover.]' \
             '*--release[Exact release of a minor\: 1.37=1.37.3.]:release' \
             '--scan[Scan the API'\''s objects for what goes away.]' \
             '--no-scan[Scan the API'\''s objects for what goes away.]' \
