@@ -76,7 +76,8 @@ def test_every_row_names_its_source() -> None:
     ("members", "sick", "allowed"),
     [
         (1, (), True),
-        (2, (), False),
+        (2, (), True),  # the plan announces the downtime
+        (2, (1,), False),
         (3, (), True),
         (3, (1,), False),
         (4, (), True),

@@ -7,7 +7,6 @@ Apply this after waivers, so that a waived cause never hides a blocker.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
