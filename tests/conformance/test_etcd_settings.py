@@ -23,6 +23,7 @@ from pawl.model.facts.survey import HostSeen, ProgramSeen
 from pawl.model.plan import Target
 from pawl.rules.checks import etcd as checks
 from pawl.rules.checks.facts import Check, Facts
+from pawl.rules.checks.startup import restart_blockers
 from support_clusters import cluster, config
 
 pytestmark = pytest.mark.anyio
@@ -121,6 +122,18 @@ async def test_unreadable_config_file_blocks_only_an_etcd_restart(tmp_path: Path
     assert not findings(checks.quota, settings)
     assert findings(checks.setting_sources, settings) == ["PAWL-E029 warning"]
     assert findings(checks.setting_sources, settings, to="3.7.1") == ["PAWL-E029 blocker"]
+
+
+async def test_static_pod_with_missing_config_file_blocks_a_kubelet_upgrade(tmp_path: Path) -> None:
+    settings = await pod(
+        tmp_path, {"/conf": str(tmp_path)}, command=["etcd", "--config-file=/conf/absent.yml"]
+    )
+    state = edits.installed(cluster(members=1), "etcd-1", "etcd", pod=True, settings=settings)
+    target, host = Target(kubernetes="1.37.0"), state.host("etcd-1")
+    (found,) = checks.setting_sources(Facts(state, target, config(state)))
+    assert (found.code, found.refuses) == ("PAWL-E029", True)
+    assert host is not None
+    assert restart_blockers(host, state, target, config(state)) == (found,)
 
 
 async def test_debian_unit_takes_settings_from_variables(tmp_path: Path) -> None:

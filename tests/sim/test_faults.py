@@ -342,6 +342,19 @@ async def test_different_hashes_stop_everything() -> None:
     assert not [c for c in cluster.world.changes if c.identity == ("stop", "etcd-3/etcd")]
 
 
+@pytest.mark.parametrize("target", [CONTROL_PLANE, ETCD], ids=["control-plane", "etcd"])
+def test_run_succeeds_with_etcd_too_old_for_hash_comparison(target: Target) -> None:
+    @virtual
+    async def run() -> None:
+        cluster = SimCluster(policy=QUICK, etcd_version="3.5.9")
+        plan = planned(cluster, target)
+        assert "PAWL-E032" in {f.code for f in plan.findings}
+        ended = await drive(cluster, plan)
+        assert ended.outcome == "done", ended.why
+
+    run()
+
+
 @virtual
 async def test_a_wrong_checksum_installs_nothing() -> None:
     cluster = quick()

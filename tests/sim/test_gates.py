@@ -342,7 +342,7 @@ async def test_the_nodes_alone_go_back_after_a_fail() -> None:
     assert [e.blocking for e in watched] == [False], "gates stop nobody who goes back"
     assert roll.swapped == 0
     nothing = WaysBack(plan=found.plan, view=found.view, state=found.state, ways=(), made={})
-    with pytest.raises(Refused, match="no node was changed"):
+    with pytest.raises(Refused, match="PAWL-P008 No node has been changed"):
         await nodes_back(nothing, roll.cluster.session())
 
 

@@ -179,7 +179,7 @@ async def test_where_nothing_was_changed_there_is_no_way_back_to_take() -> None:
     cluster = SimCluster(policy=QUICK)
     target = Target(etcd="3.6.14", only=("etcd",))
     plan = await killed(cluster, target, "etcd/3.6.14/stage", "stage")
-    with pytest.raises(Refused, match="nothing was changed after the start"):
+    with pytest.raises(Refused, match=r"PAWL-P008 .* nothing was changed after the start"):
         way(cluster, plan)
 
 
@@ -246,7 +246,7 @@ async def test_after_the_finish_the_old_binary_is_refused_with_the_reason() -> N
     target = Target(kubernetes="1.37.0", only=("control-plane",))
     plan = planned(cluster, target)
     assert (await drive(cluster, plan)).outcome == "done"
-    with pytest.raises(Refused, match=r"serve 1\.37 without emulation"):
+    with pytest.raises(Refused, match=r"PAWL-P008 .*serve 1\.37 without emulation"):
         way(cluster, plan)
 
 

@@ -120,7 +120,12 @@ async def nodes_back(found: WaysBack, session: Tools) -> Plan:
     """Return the plan that takes back the nodes, or the add-on that was changed last, and nothing
     else. Raises `Refused` when the newest change is another."""
     if not found.ways or found.plan.after(found.ways[0].kept).phase not in ("nodes", "add-ons"):
-        raise Refused(["no node was changed yet, so there is none that could go back."])
+        raise Refused(
+            [
+                "PAWL-P008 No node has been changed yet, so no node can be rolled back. Run "
+                "`pawl rollback` to list the rollback paths."
+            ]
+        )
     taken = await take(found, session)
     assert taken.plan is not None  # what is kept is all but the nodes, and these go back by a plan
     return taken.plan

@@ -15,6 +15,14 @@ from pawl.model.facts import etcd_flags
 from pawl.model.facts import flags as flag_list
 from pawl.model.version import Minor, Version
 
+HASH_KV_SINCE = Version.parse("3.5.10")
+"""The first release whose JSON gateway serves HashKV (etcd-io/etcd#16490)."""
+
+
+def lacks_hash_kv(version: str | None) -> bool:
+    """Return whether a member of this version is known to be too old to report its data hash."""
+    return Version.parse(version) < HASH_KV_SINCE if version else False
+
 
 @functools.cache
 def rules() -> etcd_rules.EtcdRules:

@@ -39,6 +39,7 @@ from pawl.planning.api_stops import API_SERVER
 from pawl.planning.ways_back import pods
 from pawl.planning.ways_back.steps import Restored
 
+_ADD_HOST = "Add the host under `hosts`."
 MEMBER_SCRIPT = resources.files("pawl.planning.ways_back").joinpath("restore.sh").read_text()
 BUMP = 1_000_000_000
 """Added to the restored revision so that clients discard their caches (etcd-io/etcd#16029). The
@@ -151,7 +152,12 @@ def members_of(state: ClusterState, config: Config) -> tuple[Member, ...]:
         Refused: A member's host, identity or storage is unknown or unsupported.
     """
     if unknown := [m.name for m in state.members if state.host(m.host) is None]:
-        raise Refused([f"etcd member {name} runs on no host in pawl.yaml." for name in unknown])
+        raise Refused(
+            [
+                f"PAWL-P009 etcd member {name} runs on no host in pawl.yaml. {_ADD_HOST}"
+                for name in unknown
+            ]
+        )
     hosts = {m.host for m in state.members} | {h.name for h in state.hosts if "etcd" in h.roles}
     return tuple(_member(host, state, config) for host in sorted(hosts))
 
@@ -177,7 +183,12 @@ def _member(host: str, state: ClusterState, config: Config) -> Member:
     elif not peer_urls:
         problem = "its peer URLs are unknown; set --initial-advertise-peer-urls"
     if problem:
-        raise Refused([f"pawl cannot restore etcd on {host}: {problem}."])
+        raise Refused(
+            [
+                f"PAWL-P009 pawl cannot restore etcd on {host}: {problem}. Correct the member's "
+                "settings, or restore it manually with `etcdutl snapshot restore`."
+            ]
+        )
     return Member(
         host=host,
         name=name,
@@ -314,7 +325,7 @@ def script(
     for order in orders(state, versions, [m.host for m in restore.members]):
         host = state.host(order.host)
         if host is None:
-            raise Refused([f"host {order.host} is not in pawl.yaml; add it under `hosts`."])
+            raise Refused([f"PAWL-P009 Host {order.host} is not in pawl.yaml. {_ADD_HOST}"])
         lines += ["", shlex.join(["echo", describe(order)])]
         if order.do == "verify":
             expected = [f"--revision={backup.revision + restore.bump}", f"--token={restore.token}"]

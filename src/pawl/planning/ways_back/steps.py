@@ -63,15 +63,21 @@ def plan_back(
     there is nothing to take back."""
     changed = _changed_after(plan, view, state, kept)
     if closed := [back.exit.how for _, back in changed if back.closed]:
-        raise Refused(list(dict.fromkeys(closed)))
+        raise Refused(
+            [
+                f"PAWL-P008 {reason.rstrip('.')}. Run `pawl rollback` to list the remaining "
+                "rollback paths."
+                for reason in dict.fromkeys(closed)
+            ]
+        )
     actions = [a for step, _ in changed for a in _apart(step.action)]
     found = _plan(plan, Origin(run=view.run, kept=kept), actions, state, config)
     if found is None:
         raise Refused(
             [
-                f"nothing was changed after {kept or 'the start'}: what was done there (checks, "
-                "staged binaries, backups, pods moved) needs no way back. `pawl abort` gives "
-                "back what a run has taken."
+                f"PAWL-P008 There is nothing to roll back: nothing was changed after "
+                f"{kept or 'the start'}. Run `pawl abort` to end the run and revert its temporary "
+                "changes."
             ]
         )
     return found
@@ -104,7 +110,12 @@ def _changed_after(
 ) -> list[tuple[Step, Undo]]:
     ids = [s.id for s in plan.steps]
     if kept and kept not in ids:
-        raise Refused([f"the plan has no step {kept}; `pawl plan -o table` lists them."])
+        raise Refused(
+            [
+                f"PAWL-P008 The plan has no step {kept}. Run `pawl rollback` to list the "
+                "rollback paths."
+            ]
+        )
     after = plan.steps[ids.index(kept) + 1 :] if kept else plan.steps
     return list(steps_to_undo(after, view, state))
 

@@ -56,6 +56,8 @@ CODES: dict[str, str] = {
     "PAWL-P005": "a downgrade is not possible",
     "PAWL-P006": "a stored plan cannot be verified",
     "PAWL-P007": "the name of a replacement machine is taken",
+    "PAWL-P008": "a run cannot be rolled back as requested",
+    "PAWL-P009": "an etcd member cannot be restored",
     "PAWL-K004": "a waiver covers nothing",
     "PAWL-K005": "a waiver is over",
     "PAWL-K009": "a release data bundle is older than the data in use",

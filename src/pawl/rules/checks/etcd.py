@@ -308,6 +308,11 @@ def _refused(
     )
 
 
+def _restarts_with_kubelet(facts: Facts, it: Installed) -> bool:
+    """Return whether etcd is a static pod, which restarts when its kubelet is upgraded."""
+    return it.pod and facts.touches_nodes
+
+
 @check(
     E028="an etcd setting is given both as a flag and as a variable",
     E029="an etcd configuration file cannot be read",
@@ -321,13 +326,14 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         it = host.of("etcd")
         settings = it.etcd_settings
+        restarts = facts.touches_etcd or _restarts_with_kubelet(facts, it)
         if settings.error is not None:
             yield finding(
                 "E029",
                 f"etcd on {host.name}",
                 f"uses --config-file, but {settings.error}. Its data directory is unknown.",
-                "Provide a valid configuration file on the host.",
-                warn=not facts.touches_etcd,
+                "Restore the configuration file, or correct --config-file.",
+                warn=not restarts,
             )
         elif it.pod and it.settings and settings.given and not settings.snap_dir:
             yield finding(
@@ -336,7 +342,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
                 "has its data directory outside any hostPath volume. Recreating the pod would "
                 "delete the member's data.",
                 "Mount a hostPath volume at --data-dir, and copy the data there.",
-                warn=not facts.touches_etcd,
+                warn=not restarts,
                 where=facts.flags_at(host.name, "etcd"),
             )
         if facts.touches_etcd and facts.target.etcd_strategy == "in-place":
@@ -350,7 +356,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
                 f"would get {', '.join(names)} both as a flag and as an ETCD_* variable at its "
                 "next start. etcd exits when a setting is given both ways.",
                 "Define each of these settings in one place only.",
-                warn=not facts.touches_etcd,
+                warn=not restarts,
                 where=f"{host.name}:{settings.conflicts[0].where}",
             )
 
@@ -358,7 +364,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
 @check(E031="an etcd member's configured data directory has no data")
 def data_directory(facts: Facts) -> Iterator[Finding]:
     """Find running members whose data directory setting was changed after they started."""
-    restarts = facts.touches_etcd and facts.target.etcd_strategy == "in-place"
+    in_place = facts.touches_etcd and facts.target.etcd_strategy == "in-place"
     for host in facts.state.hosts:
         member, directory = facts.state.member(host.name), host.of("etcd").etcd_settings.member_dir
         if member and member.healthy and directory and host.etcd_data == "":
@@ -368,7 +374,7 @@ def data_directory(facts: Facts) -> Iterator[Finding]:
                 f"is running, but {directory} does not exist. After a restart the member would "
                 "not find its data.",
                 "Set its data directory to the one that the running process uses.",
-                warn=not restarts,
+                warn=not in_place and not _restarts_with_kubelet(facts, host.of("etcd")),
             )
 
 

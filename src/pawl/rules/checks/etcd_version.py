@@ -51,6 +51,21 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
         )
 
 
+@check(E032="etcd is too old for pawl to compare its members' data")
+def hash_comparison(facts: Facts) -> Iterator[Finding]:
+    """Warn that the run skips its data consistency check while a member is too old for it."""
+    old = [m.name for m in facts.state.members if etcd.lacks_hash_kv(m.version)]
+    if old and len(facts.state.members) > 1:
+        yield finding(
+            "E032",
+            "etcd",
+            f"has members older than {etcd.HASH_KV_SINCE} ({', '.join(old)}), so pawl cannot "
+            "verify that all members hold the same data.",
+            "Before the run, check that `etcdctl endpoint hashkv --cluster` prints equal hashes.",
+            warn=True,
+        )
+
+
 def _required(facts: Facts, demand: str, minor: Minor) -> Version | None:
     """Return the etcd version in the given row for a Kubernetes minor version, if there is one."""
     for row in facts.knowledge.demands:

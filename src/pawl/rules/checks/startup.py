@@ -18,6 +18,7 @@ from pawl.model.settings.config import Config
 from pawl.model.settings.layout import WORKER
 from pawl.moves.forecast import nodes_to_drain
 from pawl.rules import renewal
+from pawl.rules.checks.etcd import setting_sources
 from pawl.rules.checks.facts import Facts, check
 
 _DAY = 86_400.0
@@ -320,5 +321,7 @@ def restart_blockers(
         target=target,
         config=replace(config, policy=replace(config.policy, limits=limits)),
     )
-    checks = (files, certificates, node_names, mutual_trust, host_requirements, manifest_edits)
+    checks = [files, certificates, node_names, mutual_trust, host_requirements, manifest_edits]
+    if "etcd" not in down:
+        checks.append(setting_sources)
     return tuple(f for each in checks for f in each(facts) if f.severity is Severity.BLOCKER)
