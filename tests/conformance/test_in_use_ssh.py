@@ -176,7 +176,7 @@ async def test_static_pods_of_another_directory_and_their_files_are_read_on_the_
     (tmp_path / "pods").mkdir()
     (tmp_path / "pods/scheduler.yaml").write_text(
         "spec:\n  containers:\n  - command: [kube-scheduler, --config=/in/s.yaml, --v=2]\n"
-        "    args: [--authentication-kubeconfig=/image/k]\n"
+        "    args: [--authentication-kubeconfig=/image/k, --kubeconfig=/in/gone]\n"
         "    volumeMounts: [{name: c, mountPath: /in}]\n"
         f"  volumes: [{{name: c, hostPath: {{path: {tmp_path}/files}}}}]\n"
     )
@@ -186,6 +186,7 @@ async def test_static_pods_of_another_directory_and_their_files_are_read_on_the_
     assert reading.contents["/in/s.yaml"] == b"parallelism: 4\n"
     unread = {u.source: u.why for u in reading.use.unread}
     assert "not on the host" in unread["/image/k (exec plugin of kube-scheduler)"]
+    assert f"{tmp_path}/files/gone (exec plugin of kube-scheduler)" in unread
 
 
 async def test_entries_that_the_kubelet_skips_are_not_unread(
@@ -195,6 +196,7 @@ async def test_entries_that_the_kubelet_skips_are_not_unread(
     pods = tmp_path / "pods"
     (pods / "old").mkdir(parents=True)
     (pods / "backup.tar.gz").write_bytes(b"\x1f\x8b\0" * 100_000)
+    (pods / "cni.yaml").write_text("kind: DaemonSet\ncontainers: []\n" + "#\n" * 200_000)
     (pods / "dangling.yaml").symlink_to("/nowhere")
     for name in ("README", ".kube-apiserver.yaml.swp", "kube-scheduler.yaml"):
         (pods / name).write_text("containers: [\n")

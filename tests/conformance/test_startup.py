@@ -125,6 +125,10 @@ class Machine:
         certificate, key = encoded(credential.both), encoded(key or credential.key)
         return self.kubeconfig({"client-certificate-data": certificate, "client-key-data": key})
 
+    def api_server_flags(self, *flags: str) -> None:
+        self.pod["spec"]["containers"][0]["args"] += flags
+        self.write("manifests/kube-apiserver.yaml", yaml.safe_dump(self.pod))
+
     def bootstrap(self) -> None:
         self.kubeconfig({"token": "hunter2"}, "bootstrap.conf")
 
@@ -411,6 +415,39 @@ def test_stopped_component_is_never_kept_from_starting(machine: Machine) -> None
     stopped = replace(host, installed=(Installed(component="kubelet", state="down"),))
     found = startup.restart_blockers(stopped, state, UPGRADE, CONFIG)
     assert "PAWL-H022" not in {f.code for f in found}
+
+
+def test_audit_log_is_located_through_the_mounts(machine: Machine) -> None:
+    assert machine.read().audit_log is None
+    machine.api_server_flags("--audit-log-path=/in/audit.log")
+    assert machine.read().audit_log == f"{machine.root}/pki/audit.log"
+    machine.api_server_flags("--audit-log-path=/var/log/audit.log")
+    assert machine.read().audit_log == ""
+
+
+def test_files_named_in_api_server_configuration_must_exist(machine: Machine) -> None:
+    plugins = [
+        {"name": "PodSecurity", "path": "security.yaml"},
+        {"name": "EventRateLimit", "path": "disabled.yaml"},
+        {"name": "ResourceQuota", "path": "overridden.yaml", "configuration": {"kind": "C"}},
+    ]
+    webhook = {"webhook": {"connectionInfo": {"kubeConfigFile": "/in/webhook.conf"}}}
+    machine.write("pki/admission.yaml", yaml.safe_dump({"plugins": plugins}))
+    machine.write("pki/authz.yaml", yaml.safe_dump({"authorizers": [{"type": "RBAC"}, webhook]}))
+    machine.api_server_flags(
+        "--admission-control-config-file=/in/admission.yaml",
+        "--authorization-config=/in/authz.yaml",
+    )
+    assert [(f.code, f.subject) for f in machine.findings() if f.refuses] == [
+        ("PAWL-H014", f"{machine.root}/pki/{name} on h")
+        for name in ("security.yaml", "webhook.conf")
+    ]
+
+
+def test_expired_client_certificate_needs_a_new_kubeconfig(machine: Machine) -> None:
+    machine.rotated.write_text(machine.client(-3).both)
+    (found,) = machine.findings()
+    assert "--client-name system:node:node-1`" in found.remedy
 
 
 def test_kubelet_certificates_are_facts(machine: Machine) -> None:

@@ -12,7 +12,7 @@ from pawl.cli.commands.plan import refusal_code
 from pawl.compat.inuse.facts import HostUse
 from pawl.model.accept import Waiver
 from pawl.model.errors import Refused
-from pawl.model.facts.cluster import ClusterState, Unread
+from pawl.model.facts.cluster import Certificate, ClusterState, Unread
 from pawl.model.findings import finding
 from pawl.model.plan import Target
 from pawl.model.release_notes import Item, Judged
@@ -113,3 +113,15 @@ def test_powered_off_control_plane_is_one_finding(options: dict[str, Any]) -> No
     with pytest.raises(Refused) as caught:
         plan(state, Target(kubernetes="1.37.0", etcd="3.6.14"), settings)
     assert [reason.partition(":")[0] for reason in caught.value.reasons] == ["PAWL-H002 host cp-2"]
+
+
+def test_expiring_ca_on_every_host_is_one_finding() -> None:
+    state = cluster()
+    copies = tuple(
+        Certificate(where=path, subject="CN=kubernetes", not_after=state.taken_at + 86_400)
+        for path in ("/pki/ca.crt", "/kubelet.conf")
+    )
+    state = replace(state, hosts=tuple(replace(h, certificates=copies) for h in state.hosts))
+    (reason,) = refusal(state).reasons
+    assert reason.startswith("PAWL-H003 certificate /pki/ca.crt on ")
+    assert "/kubelet.conf on " in reason

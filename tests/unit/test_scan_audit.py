@@ -157,6 +157,8 @@ def test_where_the_flags_say_that_the_log_is() -> None:
     flags = ["--a=b", "--audit-log-path=/var/log/audit.log"]
     assert of_flags("h", flags) == AuditLog(host="h", path="/var/log/audit.log")
     assert of_flags("h", ["--a=b"]).path == ""
+    assert of_flags("h", flags, "/srv/audit.log").path == "/srv/audit.log"
+    assert of_flags("h", flags, "").path == audit.IN_CONTAINER
     assert of_flags("h", []).path == audit.UNKNOWN
 
 

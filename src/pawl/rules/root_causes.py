@@ -14,12 +14,14 @@ from msgspec.structs import replace
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.findings import Finding
 from pawl.model.release_notes import Judged
+from pawl.model.similar_findings import NAMED
 
 UNREACHABLE, UNREAD, UNREAD_CONFIGURATION = "PAWL-H002", "PAWL-H001", "PAWL-U012"
 OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", "N001")))
 """Findings that report an outage on one machine. An earlier one can cause any later one."""
 REJECTED_SETTINGS = {f"PAWL-{c}" for c in ("U001", "U002", "U003", "U004", "U005", "U011", "E012")}
 """Findings from the release data that the target binary also reports, as PAWL-C010."""
+CERTIFICATE = "PAWL-H003"
 BROKEN_FILES = ("PAWL-H014", "PAWL-H020")
 """Findings about a missing or invalid file, which also makes it unreadable (PAWL-U012)."""
 
@@ -35,6 +37,7 @@ def root_causes(
         notes: The release notes on which the PAWL-K001 findings are based.
     """
     remaining = _without_undecided_notes(list(blockers), notes)
+    remaining = _merge_certificate_copies(remaining, state)
     if any(f.code == "PAWL-C001" for f in remaining):
         # An API server that is not ready is also missing from the load balancer.
         remaining = [f for f in remaining if f.code != "PAWL-C002"]
@@ -49,6 +52,35 @@ def root_causes(
     for findings in by_host.values():
         merged |= _merge_outage(findings)
     return [kept for found in remaining if (kept := merged.get(found, found))]
+
+
+def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> list[Finding]:
+    """Report a certificate once, with the other files that contain it. A CA is on every host."""
+    by_subject = {
+        (f.subject, f.message.rpartition(")")[0]): f for f in blockers if f.code == CERTIFICATE
+    }
+    copies: dict[tuple[str, float, float], dict[Finding, tuple[str, str]]] = {}
+    for host in state.hosts:
+        for c in host.certificates:
+            if found := by_subject.get((f"certificate {c.where} on {host.name}", f"({c.subject}")):
+                identity = c.subject, c.not_before, c.not_after
+                copies.setdefault(identity, {})[found] = c.where, host.name
+    merged: dict[Finding, Finding | None] = {}
+    for places in copies.values():
+        first, *others = places
+        hosts: dict[str, list[str]] = {}
+        for other in others:
+            path, name = places[other]
+            hosts.setdefault(path, []).append(name)
+            merged[other] = None
+        if listed := "; ".join(f"{path} on {_abbreviated(names)}" for path, names in hosts.items()):
+            merged[first] = replace(first, message=f"{first.message} It is also in {listed}.")
+    return [kept for found in blockers if (kept := merged.get(found, found))]
+
+
+def _abbreviated(names: Sequence[str]) -> str:
+    more = f" and {len(names) - NAMED} more" if len(names) > NAMED else ""
+    return ", ".join(names[:NAMED]) + more
 
 
 def _without_undecided_notes(blockers: list[Finding], notes: Iterable[Judged]) -> list[Finding]:

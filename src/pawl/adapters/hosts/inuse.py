@@ -178,7 +178,7 @@ class Gathered:
             case "missing", [number, why]:
                 ask = wanted[int(number)]
                 if ask.named_by not in _MAY_BE_ABSENT:
-                    source = f"{ask.path} ({ask.role} of {ask.component})"
+                    source = f"{ask.source} ({ask.role} of {ask.component})"
                     self._unread.append(Unread(source=source, why=why))
 
     def settle(self) -> None:

@@ -26,6 +26,8 @@ manifests() { # DIRECTORY
 		# The kubelet skips directories, dot files and anything else that is not a pod.
 		[ -f "$manifest" ] || continue
 		[ ! -r "$manifest" ] || grep -Iq containers -- "$manifest" || continue
+		[ ! -r "$manifest" ] || [ "$(wc -c <"$manifest")" -le $largest ] ||
+			grep -Eq '(^|")kind"?: *"?Pod("| *$)' -- "$manifest" || continue
 		put manifest - "$manifest"
 	done
 	[ ! -d "$1" ] || [ -r "$1" ] || say unread "$1" "permission denied"

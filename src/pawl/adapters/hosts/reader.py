@@ -127,6 +127,7 @@ class HostReader:
             startup_problems=known.startup_problems,
             kubelet_identity=known.kubelet_identity,
             api_server_trust=known.api_server_trust,
+            audit_log=known.audit_log,
             disk_free=known.disk_free,
         )
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from pawl.adapters.etcd.members import client_url
@@ -38,7 +38,7 @@ def scan_source(
         session.patient_client,
         verdicts,
         servers=[Server(host=name, url=url) for name, url in _servers(session)],
-        logs=_logs(session, flags, logs),
+        logs=_logs(session, state, logs),
         stored=in_etcd,
     )
 
@@ -52,7 +52,6 @@ def inventory_source(
     the API servers' counts of calls are left out too.
     """
     servers = _servers(session)
-    flags = _api_flags(session, state) if state else {}
     reached = {h.name for h in state.hosts if h.reachable} if state else set()
     nodes = {h.node_name: h.name for h in session.inventory.all() if h.name in reached}
 
@@ -62,7 +61,7 @@ def inventory_source(
     return LiveInventory(
         session.patient_client,
         servers=[url for _, url in servers],
-        logs=_logs(session, flags, logs),
+        logs=_logs(session, state, logs),
         binaries=programs if nodes else None,
         counting=servers if clients else (),
     )
@@ -74,11 +73,13 @@ def _servers(session: Session) -> list[tuple[str, str]]:
     return [(h.name, own_url(h, port)) for h in session.inventory.with_role("control-plane")]
 
 
-def _logs(session: Session, flags: Mapping[str, Sequence[str]], logs: AuditLogs) -> Logs:
-    """Return the audit logs of the API servers that have these flags, and those that were given."""
+def _logs(session: Session, state: ClusterState | None, logs: AuditLogs) -> Logs:
+    """Return the audit logs of the API servers in `state`, and those that were given."""
+    flags = _api_flags(session, state) if state else {}
+    host_paths = {host.name: host.audit_log for host in state.hosts} if state else {}
     return Logs(
         files=logs.files,
-        hosts=[of_flags(name, own) for name, own in flags.items()],
+        hosts=[of_flags(name, own, host_paths[name]) for name, own in flags.items()],
         connections=session.connections,
         days=logs.days,
     )

@@ -303,6 +303,8 @@ class Host(Fact, frozen=True, kw_only=True):
     startup_problems: tuple[StartupProblem, ...] = ()
     kubelet_identity: KubeletIdentity | None = None
     api_server_trust: ApiServerTrust | None = None
+    audit_log: str | None = None
+    """The host path of a static API server's audit log; "" if it is outside any hostPath volume."""
 
     @property
     def node_pool(self) -> str:

@@ -92,12 +92,19 @@ def certificates(facts: Facts) -> Iterator[Finding]:
 
 
 def _renewal_remedy(certificate: Certificate, host: Host, now: float) -> str:
+    identity = host.kubelet_identity
+    if identity and certificate.where == identity.certificate_file and certificate.not_after < now:
+        return (
+            "The kubelet cannot renew an expired client certificate. Create a new kubelet.conf on "
+            "a control plane node with `kubeadm kubeconfig user --org system:nodes --client-name "
+            f"system:node:{identity.certificate_node or 'NODE'}`, copy it to this host, delete "
+            "kubelet-client* from the kubelet's pki directory, and restart the kubelet."
+        )
     if certificate.rotated:
         return (
             "The kubelet has not rotated it. Check `kubectl get csr` for pending requests and "
             "`journalctl -u kubelet` for errors."
         )
-    identity = host.kubelet_identity
     current = next(
         (c for c in host.certificates if identity and c.where == identity.certificate_file), None
     )

@@ -11,9 +11,10 @@ from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.adapters.hosts.runtimes.manifest import Manifest, ManifestError
 from pawl.adapters.hosts.startup import kubelet, trust
-from pawl.adapters.hosts.startup.credentials import Inspector, certificate_facts
-from pawl.adapters.hosts.startup.files import SCRIPT, File, Files
+from pawl.adapters.hosts.startup.credentials import Inspector, certificate_facts, relative_to
+from pawl.adapters.hosts.startup.files import EMPTY, SCRIPT, File, Files
 from pawl.adapters.hosts.startup.launch import Launch, from_flags, of_pod, of_unit
+from pawl.compat.inuse.static_pod import on_the_host
 from pawl.model.errors import Unreachable
 from pawl.model.facts.cluster import Host, Installed
 from pawl.model.facts.startup import ApiServerTrust
@@ -43,6 +44,13 @@ _YAML_FILES = (
     "tracing-config-file",
 )
 _OTHER_FILES = ("token-auth-file", "cloud-config", "authorization-policy-file")
+_DEFAULT_PLUGINS = (
+    "MutatingAdmissionWebhook",
+    "PodSecurity",
+    "ResourceQuota",
+    "ValidatingAdmissionWebhook",
+)
+"""Admission plugins that take a configuration file and are enabled by default."""
 
 
 async def read(connections: Connections, host: Host, layout: LayoutConfig, timeout: float) -> Host:
@@ -74,7 +82,7 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
 
 def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
     """Return the host's facts as far as `files` has been read, and request further files."""
-    inspectors, identity, api_trust = [], None, None
+    inspectors, identity, api_trust, audit_log = [], None, None, None
     has_pods = any(it.pod for it in host.installed)
     for it in host.installed:
         if it.component == "kubectl" or not (it.flags or it.state):
@@ -89,6 +97,9 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
             _check_flags(inspector, launch)
         if it.component == "kube-apiserver":
             api_trust = _api_server_trust(inspector, launch)
+            _check_nested_files(inspector, launch)
+            if inspector.mounts is not None and launch.text("audit-log-path").startswith("/"):
+                audit_log = line(on_the_host(launch.text("audit-log-path"), inspector.mounts))
     if host.of("kube-apiserver").pod:
         inspectors.append(Inspector("kubeadm", files))
         inspectors[-1].kubeconfig(ADMIN_KUBECONFIG)
@@ -108,6 +119,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
         startup_problems=tuple(problem for problem in problems if problem not in missing),
         kubelet_identity=identity,
         api_server_trust=api_trust,
+        audit_log=audit_log,
     )
 
 
@@ -168,6 +180,24 @@ def _check_flags(inspector: Inspector, launch: Launch) -> None:
                 inspector.read("path", value.text)
         elif name in _OTHER_FILES or name.endswith(("key-file", "keyfile", "crl-file")):
             inspector.read("path", path)
+
+
+def _check_nested_files(inspector: Inspector, launch: Launch) -> None:
+    """Check the files that the API server's admission and authorization configurations name."""
+
+    def plugins(flag: str) -> set[str]:
+        return {name for value in launch.values.get(flag, ()) for name in value.text.split(",")}
+
+    enabled = {*_DEFAULT_PLUGINS} - plugins("disable-admission-plugins")
+    enabled |= plugins("enable-admission-plugins")
+    admission = launch.text("admission-control-config-file")
+    for plugin in (inspector.read("text", admission).document.get("plugins") or EMPTY).items():
+        # An embedded configuration takes precedence over the path.
+        if plugin.text("name") in enabled and plugin.get("configuration") is None:
+            inspector.read("path", relative_to(admission, plugin.text("path")))
+    authorization = inspector.read("text", launch.text("authorization-config")).document
+    for authorizer in (authorization.get("authorizers") or EMPTY).items():
+        inspector.kubeconfig(authorizer.text("webhook", "connectionInfo", "kubeConfigFile"))
 
 
 def _api_server_trust(inspector: Inspector, launch: Launch) -> ApiServerTrust:

@@ -36,6 +36,7 @@ FILE_SECONDS = 120
 """How long one file may take on a host; to count the clients in 1 GB takes mawk some 20 s."""
 FLAG = "--audit-log-path="
 UNKNOWN = "?"
+IN_CONTAINER = "(container)"
 
 
 class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,9 +46,15 @@ class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
     path: str
 
 
-def of_flags(host: str, flags: Sequence[str]) -> AuditLog:
-    """As the API server's own flags say. "-" is its standard output, which is no file. No flags at
-    all: they were not found."""
+def of_flags(host: str, flags: Sequence[str], host_path: str | None = None) -> AuditLog:
+    """Return the audit log that an API server's flags name. "-" is its standard output.
+
+    Args:
+        flags: The API server's flags; empty if they were not found.
+        host_path: For a static pod, the log's path on the host, or "" if it has none.
+    """
+    if host_path is not None:
+        return AuditLog(host=host, path=host_path or IN_CONTAINER)
     if not flags:
         return AuditLog(host=host, path=UNKNOWN)
     paths = [f.removeprefix(FLAG).strip("\"'") for f in flags if f.startswith(FLAG)]
@@ -89,6 +96,8 @@ async def remote(
         return (Missed(where=f"hosts/{log.host}", why=why),)
     if not log.path.startswith("/"):
         how = "writes its audit log to its output" if log.path else "has no audit log"
+        if log.path == IN_CONTAINER:
+            how = "writes its audit log outside any hostPath volume"
         return (
             Note(
                 text=f"the API server on {log.host} {how}: who calls deprecated APIs there can "
