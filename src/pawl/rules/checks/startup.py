@@ -260,7 +260,7 @@ def host_requirements(facts: Facts) -> Iterator[Finding]:
                 code = "H022"
                 remedy = (
                     "Run `swapoff -a` and remove swap from /etc/fstab, or set failSwapOn: false in "
-                    "the kubelet configuration."
+                    "the kubelet configuration and remove any --fail-swap-on flag."
                 )
             elif problem.kind in _HOST_REMEDIES:
                 code, remedy = "H023", _HOST_REMEDIES[problem.kind]
