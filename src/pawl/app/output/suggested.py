@@ -15,6 +15,7 @@ from types import MappingProxyType
 TAKE = {
     "--config": (
         "abort", "approve", "artifact fetch", "changelog", "config check",
+        "etcd restore", "etcd snapshot", "etcd verify",
         "inventory", "pause", "plan", "probe start", "probe status", "probe stop", "report",
         "resume", "rollback", "run", "runs", "scan", "status",
         "support-bundle", "terraform check", "verify",
