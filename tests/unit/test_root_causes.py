@@ -125,3 +125,9 @@ def test_expiring_ca_on_every_host_is_one_finding() -> None:
     (reason,) = refusal(state).reasons
     assert reason.startswith("PAWL-H003 certificate /pki/ca.crt on ")
     assert "/kubelet.conf on " in reason
+
+
+def test_missing_file_is_not_also_reported_as_unreadable() -> None:
+    missing = finding("H014", "/audit.yaml on cp-1", "does not exist.", "Restore the file.")
+    unread = finding("U012", "/audit.yaml (audit policy of kube-apiserver) on cp-1", "no.", "")
+    assert root_causes([missing, unread], cluster()) == [missing]

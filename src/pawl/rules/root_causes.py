@@ -42,6 +42,12 @@ def root_causes(
         # An API server that is not ready is also missing from the load balancer.
         remaining = [f for f in remaining if f.code != "PAWL-C002"]
     remaining = _merge_confirmations(remaining)
+    broken_files = {f.subject for f in remaining if f.code in BROKEN_FILES}
+    remaining = [
+        f
+        for f in remaining
+        if f.code != UNREAD_CONFIGURATION or re.sub(r" \(.*\)", "", f.subject) not in broken_files
+    ]
     hosts = {n.name: n.host or n.name for n in state.nodes}
     hosts |= {m.name: m.host for m in state.members} | {h.name: h.name for h in state.hosts}
     by_host: dict[str, list[Finding]] = {}
