@@ -309,3 +309,25 @@ def test_scan_reports_an_unavailable_metrics_server_once() -> None:
     collector.keep(plan_checks.findings(state, (), "1.37", config(state), shipped()))
     collector.add([ApiServiceFact(name="v1beta1.metrics.k8s.io", service="ns/a", available=False)])
     assert {f.name for f in collector.findings()} == {"v1beta1.metrics.k8s.io", "other"}
+
+
+@pytest.mark.parametrize(
+    ("phase", "node", "expected"),
+    [
+        ("Running", "worker-1", ["blocker"]),
+        ("Succeeded", "worker-1", []),
+        ("Failed", "worker-1", []),
+        ("Pending", "", []),
+    ],
+)
+async def test_bare_pod_blocks_only_if_a_drain_evicts_it(
+    tmp_path: Path, phase: str, node: str, expected: list[str]
+) -> None:
+    (pod,) = pods("", (node,), ready=phase == "Running")
+    pod["metadata"]["ownerReferences"], pod["status"]["phase"] = [], phase
+    assert severities((await verdicts(tmp_path, [pod])).plan, "PAWL-W105") == expected
+
+
+async def test_large_empty_dir_of_a_workload_without_pods_needs_no_consent(tmp_path: Path) -> None:
+    volumes = [{"name": "scratch", "emptyDir": {"sizeLimit": "50Gi"}}]
+    assert (await verdicts(tmp_path, stateful_set((), volumes=volumes))).plan == []

@@ -292,7 +292,8 @@ def _claims(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Itera
 def _scratch(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
     s = _shape(c, moving)
     large = s.scratch_limit >= LARGE_SCRATCH
-    if s.scratch and c.kind not in ("Job", "CronJob") and (large or c.kind == "StatefulSet"):
+    loses_data = moving and s.scratch and c.kind not in ("Job", "CronJob")
+    if loses_data and (large or c.kind == "StatefulSet"):
         limit = f" of up to {size(s.scratch_limit)}" if s.scratch_limit else ""
         yield Obstacle(
             code="W106",

@@ -229,6 +229,11 @@ def _staying(c: Controller, kind: Class) -> Decision:
 
 def _bare(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Decision:
     obstacles = [*of_pods(c, moving, around), *of_two_budgets(moving, around)]
+    if not moving:
+        why = "It has finished, or it does not run on a node that is drained."
+        return Decision(
+            workload=c.key, kind="bare", method="stay", why=why, obstacles=tuple(obstacles)
+        )
     for r in around.budgets.of(moving):
         if (found := of_budget(c, r, "decide", moving, around)) is not None:
             obstacles.append(found)
@@ -237,7 +242,7 @@ def _bare(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Decisio
             code="W105",
             subject=f"pod {c.namespace}/{c.name}",
             workload=c.key,
-            uid=moving[0].uid if moving else "",
+            uid=moving[0].uid,
             forever=True,
             message="has no controller, so the drain deletes it permanently.",
             remedy="Delete the pod, or run it from a Deployment or Job.",
