@@ -131,3 +131,14 @@ def test_missing_file_is_not_also_reported_as_unreadable() -> None:
     missing = finding("H014", "/audit.yaml on cp-1", "does not exist.", "Restore the file.")
     unread = finding("U012", "/audit.yaml (audit policy of kube-apiserver) on cp-1", "no.", "")
     assert root_causes([missing, unread], cluster()) == [missing]
+
+
+def test_pdb_that_a_lost_node_uses_up_is_not_a_second_blocker() -> None:
+    db = Workload(kind="StatefulSet", namespace="a", name="db", desired=3, ready=2, nodes=("w",))
+    state = replace(cluster(), workloads=(db, replace(db, name="other", nodes=("x",))))
+    lost = finding("N001", "node w", "is not Ready.", "Fix it.")
+    symptom, unrelated = (
+        finding("W103", f"PodDisruptionBudget a/{n}", f"pods of a/StatefulSet/{n} are down.", "")
+        for n in ("db", "other")
+    )
+    assert root_causes([lost, symptom, unrelated], state) == [lost, unrelated]

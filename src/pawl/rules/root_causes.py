@@ -7,6 +7,7 @@ Apply this after waivers, so that a waived cause never hides a blocker.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
@@ -48,6 +49,7 @@ def root_causes(
         for f in remaining
         if f.code != UNREAD_CONFIGURATION or re.sub(r" \(.*\)", "", f.subject) not in broken_files
     ]
+    remaining = _without_pdbs_of_lost_nodes(remaining, state)
     hosts = {n.name: n.host or n.name for n in state.nodes}
     hosts |= {m.name: m.host for m in state.members} | {h.name: h.name for h in state.hosts}
     by_host: dict[str, list[Finding]] = {}
@@ -110,6 +112,14 @@ def _merge_confirmations(blockers: list[Finding]) -> list[Finding]:
         else:
             merged.append(error)
     return merged
+
+
+def _without_pdbs_of_lost_nodes(blockers: list[Finding], state: ClusterState) -> list[Finding]:
+    """Drop the PDBs (PAWL-W103) that are used up by a workload with a pod on a NotReady node."""
+    lost = {f.subject.rpartition(" ")[2] for f in blockers if f.code == "PAWL-N001"}
+    affected = {f"{w.namespace}/{w.kind}/{w.name}" for w in state.workloads if lost & set(w.nodes)}
+    # The message of PAWL-W103 names the workload.
+    return [f for f in blockers if f.code != "PAWL-W103" or affected.isdisjoint(f.message.split())]
 
 
 def _merge_outage(findings: Sequence[Finding]) -> dict[Finding, Finding | None]:
