@@ -12,7 +12,7 @@ from pawl.cli.commands.plan import refusal_code
 from pawl.compat.inuse.facts import HostUse
 from pawl.model.accept import Waiver
 from pawl.model.errors import Refused
-from pawl.model.facts.cluster import Certificate, ClusterState, Unread
+from pawl.model.facts.cluster import Certificate, ClusterState, Unread, Workload
 from pawl.model.findings import finding
 from pawl.model.plan import Target
 from pawl.model.release_notes import Item, Judged
