@@ -84,7 +84,7 @@ def test_a_waiver_of_something_else_changes_nothing_and_is_told() -> None:
 @pytest.mark.parametrize("code", [c for c in checks.CODES if c[5] in "ECHNW"])
 def test_what_guards_the_run_itself_cannot_be_waived(code: str) -> None:
     entry = {"code": code, "owner": "a", "expires": "2027-01-31", "reason": "b"}
-    if code in ("PAWL-H019", "PAWL-C010", "PAWL-W000", "PAWL-W003"):
+    if code in ("PAWL-H019", "PAWL-H023", "PAWL-H025", "PAWL-C010", "PAWL-W000", "PAWL-W003"):
         assert accept.decode([entry], "w", checks.CODES)
         return
     with pytest.raises(ConfigError, match="cannot be waived"):

@@ -38,6 +38,7 @@ from pawl.measure.pack import Outcome
 from pawl.model.errors import ConfigError, Refused
 from pawl.model.events import Evidence, Resumed
 from pawl.model.settings.fleet import Fleet, Wave
+from pawl.model.settings.layout import LayoutConfig
 from pawl.model.settings.schedule import Schedule, Window
 from pawl.report.figures import DATA, figures_of, tells_of_data
 from pawl.report.measured import EtcdFigures, Measured
@@ -640,7 +641,10 @@ def test_a_worker_reads_what_was_measured_beside_its_other_runs(tmp_path: Path) 
         return []
 
     cluster: Any = SimpleNamespace(
-        journal=journal, clock=SystemClock(), prober=SimpleNamespace(records=records)
+        journal=journal,
+        clock=SystemClock(),
+        prober=SimpleNamespace(records=records),
+        config=SimpleNamespace(layout=LayoutConfig()),
     )
     anyio.run(keep_against, cluster, site.run)
     assert threads[0] is not main_thread()

@@ -6,8 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import anyio
 import yaml
 
+from pawl.app import own_plans
+from pawl.app.wiring import open_session
 from support_fleet import Site
 from support_pki import credentials
 
@@ -30,6 +33,12 @@ def test_a_run_imports_no_package_of_the_fleet_or_the_page(tmp_path: Path) -> No
     settings["api"]["endpoint"] = "https://127.0.0.1:1"
     settings["ssh"]["port"] = settings["etcd"]["client_port"] = 1
     site.file.write_text(yaml.safe_dump(settings))
+
+    async def mark_as_planned_here() -> None:
+        async with open_session(site.file, offline=True) as session:
+            own_plans.remember(session, site.plan)
+
+    anyio.run(mark_as_planned_here)
     argv = [sys.executable, "-c", RUNS, "run", "--no-wait", "--no-probe", "-c", str(site.file)]
     ran = subprocess.run(argv, capture_output=True, text=True, timeout=600)
     imported = set(ran.stdout.splitlines()[-1].split())
