@@ -14,6 +14,7 @@ import pytest
 import yaml
 from failed_requests import failed_requests
 from faulty import Cluster
+from journals import may_fail
 from pawl_process import Event, Pawl, PawlRun
 from test_lab import all_serve, ssh
 
@@ -104,9 +105,10 @@ def test_certificate_broken_after_approval_stops_the_run_before_any_stop(
     pawl = cluster.operator()
     pawl.plan("--to", "1.37.0", approve=("plan",))
     started = cluster.since("cp-2", "kubelet")
+    may_fail("preflight")
     with expired_kubelet_certificate(cluster, "cp-2"):
         run = PawlRun(pawl, "--no-probe", "--no-wait")
-        assert run.finish() == 1, run.said()
+        assert run.finish() == 4, run.said()
     pawl("abort")
     assert f"PAWL-H003 certificate {KUBELET_CONF} on cp-2" in run.why()
     assert run.done("stop", "switch", "cordon", "drain-balancer") == []
@@ -130,11 +132,12 @@ def test_missing_coredns_image_stops_the_run_during_staging(
     """kubeadm-config names a path under which the registry has no CoreDNS."""
     cluster = Cluster(kubeadm_lab, tmp_path)
     pawl, config = cluster.operator(), kubeadm_config(cluster)
+    may_fail("images/1.37.0/stage")
     set_kubeadm_config(cluster, config | {"dns": {"imageRepository": "registry.k8s.io/absent"}})
     try:
         pawl.plan("--to", "1.37.0", "--etcd", "3.6.14", "--strategy", "nodes=in-place")
         run = PawlRun(pawl, "--no-probe")
-        assert run.finish() != 0, run.said()
+        assert run.finish() == 4, run.said()
         pawl("abort")
     finally:
         set_kubeadm_config(cluster, config)
