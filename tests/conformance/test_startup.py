@@ -491,3 +491,11 @@ def test_secrets_do_not_leave_the_host(machine: Machine, form: str) -> None:
     machine.read()
     for secret in ("hunter2", "PRIVATE KEY", key[80:120], client.key.splitlines()[1]):
         assert secret not in machine.transcript
+
+
+def test_inactive_unit_without_flags_is_not_inspected() -> None:
+    """A machine image can contain a kube-proxy unit that a control plane host never starts."""
+    host = Host(name="h", address="", installed=(Installed(component="kube-proxy", state="down"),))
+    files = Files()
+    inspect(host, LayoutConfig(), files)
+    assert not files.take_requests()

@@ -19,13 +19,14 @@ first_line() { # KEY FILE DEFAULT
 	say "$1" "$line"
 }
 
+# The clock must come first: pawl compares it with the arrival time of the first byte.
+say clock "$(date +%s.%N)"
 for tool in base64 find flock grep sed sha256sum stat timeout; do
 	command -v "$tool" >/dev/null || say missing-tool "$tool"
 done
 [ -n "${cri_client-}" ] || say missing-tool crictl # see crictl.sh
 [ ! -S "${containerd_socket-}" ] || [ -S /run/crio/crio.sock ] || command -v ctr >/dev/null || say missing-tool ctr
 
-say clock "$(date +%s.%N)"
 first_line machine-id /etc/machine-id ''
 first_line boot-id /proc/sys/kernel/random/boot_id ''
 boot=$line

@@ -85,7 +85,7 @@ def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
     inspectors, identity, api_trust, audit_log = [], None, None, None
     has_pods = any(it.pod for it in host.installed)
     for it in host.installed:
-        # An inactive unit without flags is not in use, such as kube-proxy on a host that is no node.
+        # An inactive unit without flags is unused, such as kube-proxy on a host without a kubelet.
         if it.component == "kubectl" or not (it.flags or it.up or it.by_pawl):
             continue
         inspector = Inspector(it.component, files)
