@@ -33,8 +33,8 @@ WAIVABLE_GUARDS = (
     "PAWL-W110",
     "PAWL-W111",
 )
-"""What a binary says of flags is knowledge, not a guard: the binary may be another build. Whether a
-workload may stay degraded, and what may be lost with a pod, its owner says in this way."""
+"""The exceptions: the operator may know more about a host or binary than pawl can see, and the
+owner of a workload decides which pods and data may be lost."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
 RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
 """These are accepted by an acknowledgement and by `--allow-untested`, not by waivers."""
