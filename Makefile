@@ -1,11 +1,13 @@
 # Each target sets up what it needs first (tools/setup), and may be interrupted and run again.
 
-.PHONY: help setup demo demo-gitops test fast pages golden pictures bench clean
+.PHONY: help setup demo demo-gitops test test-faults test-full fast pages golden pictures bench clean
 
 help:
 	@echo "make demo    raise a real cluster, upgrade it one minor under load, print the report"
 	@echo "make demo-gitops  a pull request rolls dev, then prod, and a revert takes it back"
 	@echo "make test    set up all that is needed and pass the tests (root, Debian or Ubuntu)"
+	@echo "make test-faults  run the fault injection suites on real clusters"
+	@echo "make test-full    run every test, including all lab suites"
 	@echo "make fast    lint, types, layers and the tests that need neither root nor a lab"
 	@echo "make pages   write anew what is made from the code: docs/commands.md, completion scripts …"
 	@echo "make golden  write anew what users read in simulated upgrades (tests/golden)"
@@ -23,7 +25,13 @@ demo-gitops:
 	tools/setup run sh -ec 'PYTHONPATH=src:bench exec python tools/demo-gitops'
 
 test:
-	tools/setup test tools/check
+	tools/setup test tools/check test
+
+test-faults:
+	tools/setup test tools/check faults
+
+test-full:
+	tools/setup test tools/check full
 
 fast:
 	tools/setup python tools/check fast
