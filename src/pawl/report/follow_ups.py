@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from pawl.model.events import AnyEvent, EffectDone, Quarantined, RunEnded
 from pawl.model.findings import Severity
 from pawl.model.plan import Plan
-from pawl.model.plural import counted, some
+from pawl.model.plural import some
 from pawl.model.settings.layout import LayoutConfig
 from pawl.model.similar_findings import merge_similar
 from pawl.model.version import Minor
@@ -58,10 +58,10 @@ def follow_ups(
     effects = [e.effect for e in events if isinstance(e, EffectDone)]
     if "renew-certificates" in effects:
         tasks.append("Replace your copies of admin.conf. They keep their old expiry date.")
-    if snapshots := effects.count("snapshot"):
+    if "snapshot" in effects:
         tasks.append(
-            f"Protect the {counted(snapshots, 'etcd snapshot')} in backup.directory. A snapshot "
-            "contains every Secret; delete it when you no longer need it for a rollback."
+            "Protect the etcd snapshots in backup.directory, because they contain every Secret. "
+            "Delete them when you no longer need them for a rollback."
         )
     return tuple(tasks)
 
@@ -95,6 +95,7 @@ def _after_completion(plan: Plan, layout: LayoutConfig) -> Iterator[str]:
             )
     if plan.releases:
         versions = " and ".join(f"{name} {version}" for name, version in plan.releases.items())
+        versions = versions.replace("kubernetes", "Kubernetes")
         place = (
             "kubespray's inventory (kube_version, etcd_version)"
             if layout.kubelet == "programs"

@@ -168,8 +168,8 @@ def _of_run(events: Sequence[AnyEvent]) -> Iterator[Incident]:
             case journal.RunStarted():
                 if process is not None:
                     detail = (
-                        f"The pawl process of {process_of(process.operator)} ended unexpectedly. "
-                        f"{process_of(event.operator)} resumed the run."
+                        f"pawl ({process_of(process.operator)}) ended unexpectedly. "
+                        f"The run was resumed by {process_of(event.operator)}."
                     )
                     yield of_run("interruption", last_activity, event.at, detail)
                 process, step_failed = event, False
