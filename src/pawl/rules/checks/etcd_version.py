@@ -54,7 +54,7 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
 @check(E032="etcd is too old for pawl to compare its members' data")
 def hash_comparison(facts: Facts) -> Iterator[Finding]:
     """Warn that the run skips its data consistency check while a member is too old for it."""
-    old = [m.name for m in facts.state.members if etcd.lacks_hash_kv(m.version)]
+    old = sorted(m.name for m in facts.state.members if etcd.lacks_hash_kv(m.version))
     if old and len(facts.state.members) > 1:
         yield finding(
             "E032",
