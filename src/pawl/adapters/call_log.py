@@ -1,4 +1,4 @@
-"""Log calls to hosts, APIs and local programs, with their result and duration.
+"""Log calls to hosts, APIs and subprocesses, with their result and duration.
 
 Only the description of a call is logged: never a request body, an environment, standard input or
 standard output. The handlers in `pawl.app.output.logs` redact and escape each record.
@@ -82,7 +82,7 @@ def run_logged(argv: Sequence[str], **options: Any) -> subprocess.CompletedProce
 
 
 def log_exit(argv: Sequence[object], status: int | None, started: float) -> None:
-    """Log a local program that has ended. `started` is a value of `time.monotonic`."""
+    """Log a subprocess that has exited. `started` is a value of `time.monotonic`."""
     seconds = time.monotonic() - started
     result = "no exit status" if status is None else f"exit {status}"
     logger = logging.getLogger("pawl.process")

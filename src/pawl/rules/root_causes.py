@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.findings import Finding
+from pawl.model.plural import some
 from pawl.model.release_notes import Judged
-from pawl.model.similar_findings import NAMED
 
 UNREACHABLE, UNREAD, UNREAD_CONFIGURATION = "PAWL-H002", "PAWL-H001", "PAWL-U012"
 OUTAGES = (UNREACHABLE, *(f"PAWL-{c}" for c in ("H009", "E001", "C001", "C007", "N001")))
@@ -81,14 +81,9 @@ def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> l
             path, name = places[other]
             hosts.setdefault(path, []).append(name)
             merged[other] = None
-        if listed := "; ".join(f"{path} on {_abbreviated(names)}" for path, names in hosts.items()):
+        if listed := "; ".join(f"{path} on {some(names)}" for path, names in hosts.items()):
             merged[first] = replace(first, message=f"{first.message} It is also in {listed}.")
     return [kept for found in blockers if (kept := merged.get(found, found))]
-
-
-def _abbreviated(names: Sequence[str]) -> str:
-    more = f" and {len(names) - NAMED} more" if len(names) > NAMED else ""
-    return ", ".join(names[:NAMED]) + more
 
 
 def _without_undecided_notes(blockers: list[Finding], notes: Iterable[Judged]) -> list[Finding]:
