@@ -66,6 +66,8 @@ class Pawl:
         self._here = () if apart or environment else HERE
         journals.CONFIGS.add(config)
         self.environment = {**os.environ, "PYTHONUNBUFFERED": "1", **environment}
+        self.minors = ("1.36", "1.37")
+        """The minor versions between which `plan` acknowledges release notes."""
         self.digest = ""
         self.steps: list[dict[str, Any]] = []
         """Of the last plan that was made, which is also what `PawlRun` runs."""
@@ -133,7 +135,7 @@ class Pawl:
             if notes:
                 acks = [word for note in notes for word in ("--ack", note)]
                 told = ("--by", "lab", "--note", "nothing of it here")
-                self("changelog", "1.36", "1.37", *acks, *told, ok=(0, 2, 3))
+                self("changelog", *self.minors, *acks, *told, ok=(0, 2, 3))
             return done.returncode not in NOT_YET
 
         made = self.once(well, "plan", *words, "--out", str(out))
