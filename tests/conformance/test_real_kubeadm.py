@@ -13,7 +13,7 @@ from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.adapters.kube.kubeadm_config import for_listing_images, with_api_server_flags
 from pawl.compat.app.kubeadm_config import parsed
 from pawl.model.version import Minor
-from pawl.rules.coredns import KUBEADM_VERSIONS
+from pawl.model.version_table import KUBEADM_COREDNS
 from pawl.rules.kubeadm_manifests import by_hand
 from support_binaries import binaries
 
@@ -85,6 +85,6 @@ def test_images_are_listed_with_the_edited_cluster_configuration(
     argv = [kubeadm, "config", "images", "list", "--config", "/dev/stdin"]
     text = for_listing_images(config, version)
     done = subprocess.run(argv, input=text, check=True, capture_output=True, text=True)
-    coredns = KUBEADM_VERSIONS[Minor.parse(version)]
+    coredns = KUBEADM_COREDNS[Minor.parse(version)]
     expected = {f"mirror.example/kube-proxy:v{version}", f"dns.example/coredns:v{coredns}"}
     assert expected <= set(done.stdout.split())

@@ -6,17 +6,9 @@ from pawl.compat.inventory import corefile
 from pawl.model.facts.add_ons import release_of
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.version import Minor, Version
+from pawl.model.version_table import KUBEADM_COREDNS
 
 WORKLOAD = "kube-system/Deployment/coredns"
-KUBEADM_VERSIONS = {
-    Minor(1, 32): "1.11.3",
-    Minor(1, 33): "1.12.0",
-    Minor(1, 34): "1.12.1",
-    Minor(1, 35): "1.13.1",
-    Minor(1, 36): "1.14.2",
-    Minor(1, 37): "1.14.6",
-}
-"""`CoreDNSVersion` in cmd/kubeadm/app/constants of each minor version's first release."""
 
 
 def migration_obstacle(state: ClusterState, minor: Minor) -> str | None:
@@ -25,7 +17,7 @@ def migration_obstacle(state: ClusterState, minor: Minor) -> str | None:
     kubeadm's migration library only upgrades from releases that it knows, and never downgrades.
     Otherwise both its CoreDNSMigration preflight check and its addon phase fail.
     """
-    running, bundled = release_of(state.add_on(WORKLOAD)), KUBEADM_VERSIONS.get(minor)
+    running, bundled = release_of(state.add_on(WORKLOAD)), KUBEADM_COREDNS.get(minor)
     if not running or bundled is None:
         return None
     if Version.parse(running) > Version.parse(bundled):

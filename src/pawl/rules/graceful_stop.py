@@ -18,11 +18,10 @@ from pawl.model.facts.cluster import Installed
 from pawl.model.graceful_stop import GracefulStop
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.version import Minor
+from pawl.model.version_table import WATCH_TERMINATION_SINCE
 
 DELAY = "--shutdown-delay-duration"
 WATCHES = "--shutdown-watch-termination-grace-period"
-WATCHES_SINCE = Minor(1, 27)
-"""The first release that has it (compat/knowledge/data/flags.json)."""
 DRAINED = 5
 """Seconds of delay behind a balancer that pawl drains before, and where there is none."""
 BY_KUBELET = 30
@@ -88,7 +87,7 @@ def lacking(
     seconds = needed(balancer)
     if server.grace is not None:
         seconds = min(seconds, int(server.grace) - ENDING)
-    wanted = {DELAY: seconds, WATCHES: 2 if oldest >= WATCHES_SINCE else 0}
+    wanted = {DELAY: seconds, WATCHES: 2 if oldest >= WATCH_TERMINATION_SINCE else 0}
     added = tuple(
         f"{name}={value}s"
         for name, value in wanted.items()
@@ -102,5 +101,5 @@ def lacking(
 def by_plan(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, ...]:
     """Return the flags that a plan writes, in these very words, wherever a manifest has none."""
     others = flags.without_flag(flags.without_flag(server.flags, DELAY), WATCHES)
-    more = lacking(replace(server, flags=others), balancer, WATCHES_SINCE)
+    more = lacking(replace(server, flags=others), balancer, WATCH_TERMINATION_SINCE)
     return more.flags if more else ()

@@ -25,17 +25,14 @@ from collections.abc import Mapping
 
 from pawl.model.endpoints import host_and_port
 from pawl.model.facts.cluster import ClusterState, Controller, Node
-from pawl.model.facts.effective_version import EMULATION_FLOOR, effective, effective_controller
+from pawl.model.facts.effective_version import effective, effective_controller
 from pawl.model.version import Minor, Version, minor_of
+from pawl.model.version_table import EMULATION_FLOOR, EMULATION_RANGE, WIDE_NODE_SKEW_SINCE
 
 API_SERVER_SPREAD = 1
 CONTROLLER_OLDER = 1
 NODE_OLDER = 3
 NODE_OLDER_BEFORE_1_25 = 2
-WIDE_NODE_SKEW_SINCE = Minor(1, 25)
-
-EMULATION_RANGE = 3
-"""A binary emulates at most this many minors back (same source)."""
 
 
 def can_emulate(target: Version, minor: Minor) -> bool:

@@ -11,8 +11,8 @@ from pawl.model.facts.certificates import YEAR
 from pawl.model.facts.cluster import Sums
 from pawl.model.facts.images import short_name
 from pawl.model.version import Minor
+from pawl.model.version_table import KUBEADM_COREDNS
 from pawl.ports.hosts import Delivery, KubeadmPart, Left, PlanStatus, Release, StagedFile
-from pawl.rules.coredns import KUBEADM_VERSIONS
 from pawl.simulator.machine import SimHost
 from pawl.simulator.ports import in_time
 from pawl.simulator.process import SSH, PawlProcess, SimPort
@@ -107,7 +107,7 @@ class SimHosts(SimPort):
 def coredns_of(kubernetes: str) -> str:
     """Return the CoreDNS release that the simulated kubeadm of a Kubernetes version installs."""
     minor = Minor.parse(kubernetes)
-    return KUBEADM_VERSIONS.get(minor, "1.11.1" if minor < min(KUBEADM_VERSIONS) else "1.15.0")
+    return KUBEADM_COREDNS.get(minor, "1.8.6" if minor < min(KUBEADM_COREDNS) else "1.15.0")
 
 
 def _rolled(world: World, part: KubeadmPart, version: str) -> bool:

@@ -5,9 +5,7 @@ from __future__ import annotations
 from pawl.model.facts import flags
 from pawl.model.facts.cluster import ApiServer, ClusterState, Controller
 from pawl.model.version import Minor, minor_of
-
-EMULATION_FLOOR = Minor(1, 31)
-"""No binary emulates an older minor (apiserver `pkg/util/compatibility/version.go`)."""
+from pawl.model.version_table import EMULATION_FLOOR
 
 
 def effective(server: ApiServer, state: ClusterState) -> Minor | None:

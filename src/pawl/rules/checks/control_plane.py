@@ -10,9 +10,9 @@ from pawl.model.actions.controllers import CONTROLLERS
 from pawl.model.endpoints import host_and_port
 from pawl.model.facts import flags, stacked
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.facts.effective_version import EMULATION_FLOOR
 from pawl.model.findings import Finding, finding
 from pawl.model.version import Version, minor_of
+from pawl.model.version_table import EMULATION_FLOOR
 from pawl.rules import interrupted, skew
 from pawl.rules.checks.facts import Facts, check
 

@@ -14,13 +14,16 @@ from pawl.compat.inuse.removed import gates
 from pawl.compat.knowledge.rows import Demand, key
 from pawl.model.facts.cluster import Node
 from pawl.model.findings import Finding, finding
+from pawl.model.version import Minor
+from pawl.model.version_table import (
+    CGROUP_V1_REJECTED_SINCE,
+    CRI_V1_REQUIRED_SINCE,
+    DOCKERSHIM_REMOVED,
+)
 from pawl.rules.checks.facts import Facts, check
 from pawl.rules.checks.in_use import judged, target_minor
 
 _RUNTIME = re.compile(r"^(?P<name>[\w-]+)(?:://| )v?(?P<version>\d+\.\d+(?:\.\d+)?)")
-FAIL_CGROUP_V1 = "1.35"
-"""From here a kubelet refuses cgroup v1 unless its configuration says failCgroupV1: false
-(kubernetes/kubernetes#134298)."""
 
 
 @check(U008="the container runtime is older than a minor on the way asks for")
@@ -35,23 +38,28 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
         name, version = match["name"], _numbers(match["version"])
         subject = f"{name} {match['version']} on {node.name}"
         if name == "docker":
-            if _numbers(node.kubelet or "")[:2] < (1, 24) <= key(target):  # newer ones: cri-dockerd
+            # Newer kubelets reach Docker Engine through cri-dockerd.
+            if _numbers(node.kubelet or "")[:2] < key(str(DOCKERSHIM_REMOVED)) <= key(target):
                 yield finding(
                     "U008",
                     subject,
                     "is reached through dockershim, which 1.24 has removed: the kubelet does not "
                     "start.",
                     "Move the node to containerd or CRI-O first, or put cri-dockerd beside it.",
-                    minor="1.24",
+                    minor=str(DOCKERSHIM_REMOVED),
                     where=node.name,
                 )
-        elif name == "containerd" and version < (1, 6) and key(target) >= (1, 26):
+        elif (
+            name == "containerd"
+            and version < (1, 6)
+            and Minor.parse(target) >= CRI_V1_REQUIRED_SINCE
+        ):
             yield finding(
                 "U008",
                 subject,
                 "speaks no CRI v1, without which a kubelet of 1.26 does not register its node.",
                 "Upgrade containerd to 1.6 or newer first.",
-                minor="1.26",
+                minor=str(CRI_V1_REQUIRED_SINCE),
                 where=node.name,
             )
         elif unmet := _unmet(facts, name, version, node.kubelet or "", target):
@@ -107,7 +115,7 @@ def _numbers(text: str) -> tuple[int, ...]:
 @check(U009="the kubelet will refuse cgroup v1")
 def cgroups(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
-    if not target or key(target) < key(FAIL_CGROUP_V1):
+    if not target or Minor.parse(target) < CGROUP_V1_REJECTED_SINCE:
         return
     for use, component in judged(facts):
         host = facts.state.host(use.host)
@@ -127,9 +135,10 @@ def cgroups(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "U009",
                 f"kubelet on {use.host}",
-                f"runs on cgroup v1, which a kubelet of {FAIL_CGROUP_V1} refuses by default.",
+                f"runs on cgroup v1, which a kubelet of {CGROUP_V1_REJECTED_SINCE} refuses by "
+                "default.",
                 "Boot the host with cgroup v2, or set failCgroupV1: false in its configuration.",
-                minor=FAIL_CGROUP_V1,
+                minor=str(CGROUP_V1_REJECTED_SINCE),
                 where=where,
             )
 
