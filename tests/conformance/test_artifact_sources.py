@@ -5,6 +5,9 @@ A new source gets a harness here, and passes without a change to the tests.
 
 from __future__ import annotations
 
+import hashlib
+import json
+import tarfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -14,12 +17,14 @@ import anyio
 import pytest
 
 from pawl.adapters.artifacts.catalog import Platform, expand
+from pawl.adapters.artifacts.conda import PACKAGES, CondaForge
 from pawl.adapters.artifacts.download import OfficialRelease
 from pawl.adapters.artifacts.gobuild import GoModules
 from pawl.adapters.artifacts.identity import check_identity
 from pawl.adapters.artifacts.local import LocalDirectory
 from pawl.adapters.artifacts.source import GivesWay, Provided, Request, Source
 from pawl.adapters.artifacts.unreachable import Reach
+from pawl.compat.knowledge.checksums import published_releases
 from pawl.model.errors import ArtifactError
 from pawl.model.version import Version
 from pawl.ports.artifacts import silent
@@ -49,6 +54,7 @@ class Harness:
     unreachable: Callable[[Path], Source]
     tampered: Callable[[Path, ExitStack], Source]
     """Its kubelet does not match the published checksum."""
+    has_etcd: bool = True
 
 
 def local_serving(tmp: Path, _: ExitStack) -> Source:
@@ -112,7 +118,49 @@ def build_tampered(tmp: Path, _: ExitStack) -> Source:
     return GoModules(tmp / "cache", go=str(go))
 
 
+def conda_serving(tmp: Path, _: ExitStack) -> CondaForge:
+    """Write a local conda channel, from which the real micromamba installs."""
+    if not CondaForge().is_installed:
+        pytest.skip("micromamba is not installed")
+    channel = tmp / "channel" / "noarch"
+    channel.mkdir(parents=True)
+    index = {}
+    # Only one package has 1.36.0, so that release is incomplete.
+    for package, version in (
+        *((p, HAS) for p in {*PACKAGES.values()}),
+        ("kubernetes-node", "1.36.0"),
+    ):
+        content = tmp / f"{package}-{version}-0"
+        binaries = [name for name in PACKAGES if PACKAGES[name] == package]
+        write_programs(content / "bin", binaries, version)
+        record = {"name": package, "version": version, "build": "0", "build_number": 0}
+        (content / "info").mkdir()
+        (content / "info/index.json").write_text(json.dumps(record))
+        (content / "info/files").write_text("".join(f"bin/{name}\n" for name in binaries))
+        archive = channel / f"{content.name}.tar.bz2"
+        with tarfile.open(archive, "w:bz2") as tar:
+            for directory in content.iterdir():
+                tar.add(directory, directory.name)
+        index[archive.name] = record | {"sha256": hashlib.sha256(archive.read_bytes()).hexdigest()}
+    (channel / "repodata.json").write_text(json.dumps({"packages": index}))
+    return CondaForge(channel=channel.parent.as_uri())
+
+
+def conda_tampered(tmp: Path, stack: ExitStack) -> Source:
+    source = conda_serving(tmp, stack)
+    with (tmp / f"channel/noarch/kubernetes-node-{HAS}-0.tar.bz2").open("ab") as archive:
+        archive.write(b"more")
+    return source
+
+
 HARNESSES = (
+    Harness(
+        "conda-forge",
+        conda_serving,
+        lambda tmp: CondaForge(micromamba=str(tmp / "no-micromamba")),
+        conda_tampered,
+        has_etcd=False,
+    ),
     Harness("local", local_serving, lambda tmp: LocalDirectory(tmp / "none"), local_tampered),
     Harness("download", download_serving, download_unreachable, download_tampered),
     Harness(
@@ -146,6 +194,10 @@ def test_serves_every_binary_of_what_was_asked_and_no_more(
     harness: Harness, component: str, tmp_path: Path, stack: ExitStack
 ) -> None:
     source = harness.serving(tmp_path, stack)
+    if component == "etcd" and not harness.has_etcd:
+        with pytest.raises(GivesWay, match="only Kubernetes"):
+            provide(source, component, HAS, tmp_path / "into")
+        return
     provided = provide(source, component, HAS, tmp_path / "into")
     assert {c: set(files) for c, files in provided.items()} == {
         c.name: set(c.binaries) for c in expand(component)
@@ -183,3 +235,21 @@ def test_a_wrong_checksum_ends_the_fetch_with_a_sentence(
         provide(source, "kubelet", HAS, tmp_path / "into")
     assert "SHA-256" in str(raised.value) or "checksum" in str(raised.value)
     assert not (tmp_path / "into" / "kubelet").exists()
+
+
+def test_conda_forge_lists_only_complete_releases(tmp_path: Path, stack: ExitStack) -> None:
+    assert anyio.run(conda_serving(tmp_path, stack).releases) == {Version.parse(HAS)}
+    assert anyio.run(CondaForge(micromamba=str(tmp_path / "no-micromamba")).releases) == set()
+
+
+def test_official_releases_are_listed_only_if_the_site_serves_them(
+    tmp_path: Path, stack: ExitStack
+) -> None:
+    site = stack.enter_context(release_place(tmp_path))
+    source = OfficialRelease(Reach(tmp_path / "reach.json"), kubernetes=site)
+    assert anyio.run(source.releases) == set()
+    known_releases = published_releases("kubernetes", str(HERE))
+    checksum = tmp_path / f"v{max(known_releases)}/bin/linux/{HERE.arch}/kubectl.sha256"
+    checksum.parent.mkdir(parents=True)
+    checksum.write_text("0" * 64)
+    assert anyio.run(source.releases) == known_releases

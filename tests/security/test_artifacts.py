@@ -339,22 +339,28 @@ def test_a_full_disk_is_told_as_one(tmp_path: Path) -> None:
         fetched(tmp_path, Full())
 
 
-def test_what_was_built_here_is_no_release(tmp_path: Path) -> None:
-    """A lab and production share a cache: only who allows builds gets them."""
+@pytest.mark.parametrize(
+    ("source", "origin"),
+    [("build", "was built on this machine"), ("conda-forge", "was built by conda-forge")],
+)
+def test_production_never_uses_cached_unofficial_builds(
+    source: str, origin: str, tmp_path: Path
+) -> None:
+    """A lab and production share a cache."""
 
     class Builder:
-        name, place = "build", "Go modules"
+        name, place = source, "somewhere"
 
         async def provide(self, _: object, into: Path, *__: object) -> Provided:
             return {"kubelet": Files(write_programs(into, ["kubelet"], V), "a build")}
 
-    assert "build" not in ArtifactsConfig().sources
-    assert "build" in LAB_ARTIFACTS.sources
+    assert source not in ArtifactsConfig().sources
+    assert source in LAB_ARTIFACTS.sources
     cache = Cache(tmp_path / "cache")
     lab = Resolver(cache, (CACHE, Builder()), max_bytes=1 << 30)
     anyio.run(lab.fetch, "kubelet", V)
     assert anyio.run(lab.held, "kubelet")
     production = Resolver(cache, (CACHE,), max_bytes=1 << 30)
     assert anyio.run(production.held, "kubelet") == ()
-    with pytest.raises(ArtifactError, match="was built on this machine"):
+    with pytest.raises(ArtifactError, match=origin):
         anyio.run(production.fetch, "kubelet", V)

@@ -19,7 +19,8 @@ MONITORING = {"kube-state-metrics": "2.15.0"}
 CRI_O = {"cri-o": "1.34.0"}
 """On machines that run it in place of containerd. It serves kubelets of newer minors too."""
 
-FETCH = ("artifact", "fetch", *(w for s in ("cache", "download", "build") for w in ("--source", s)))
+_SOURCES = ("cache", "download", "conda-forge", "build")
+FETCH = ("artifact", "fetch", *(word for source in _SOURCES for word in ("--source", source)))
 """Words after `pawl` that fetch binaries for a lab, which may run builds of this machine too."""
 
 

@@ -28,8 +28,7 @@ class ArtifactFile(msgspec.Struct, frozen=True, kw_only=True):
 class Artifact(msgspec.Struct, frozen=True, kw_only=True):
     """A component at a version. A bundle such as "kubernetes" holds the files of its parts.
 
-    `source` names who served it when it entered the cache: "local", "download" or "build", with
-    the place after it.
+    `source` is the name of the source that added it to the cache, followed by its location.
     """
 
     component: str

@@ -17,7 +17,7 @@ import anyio
 from cryptography import x509
 
 from pawl.adapters.artifacts import signature
-from pawl.adapters.artifacts.catalog import BUNDLES, Component, expand
+from pawl.adapters.artifacts.catalog import BUNDLES, Component, Platform, expand
 from pawl.adapters.artifacts.identity import check_identity
 from pawl.adapters.artifacts.local import Known, parse_sums
 from pawl.adapters.artifacts.source import (
@@ -31,9 +31,10 @@ from pawl.adapters.artifacts.source import (
 from pawl.adapters.artifacts.transfer import REACH_WITHIN, Absent, Transfer, connected
 from pawl.adapters.artifacts.unreachable import Reach
 from pawl.adapters.pages import on_tls
-from pawl.compat.knowledge.checksums import published
+from pawl.compat.knowledge.checksums import published, published_releases
 from pawl.model.errors import ArtifactError, ConfigError
-from pawl.ports.artifacts import ArtifactProgress, Report
+from pawl.model.version import Version
+from pawl.ports.artifacts import ArtifactProgress, Report, silent
 
 KUBERNETES_RELEASES = "https://dl.k8s.io"
 ETCD_RELEASES = "https://github.com/etcd-io/etcd/releases/download"
@@ -70,6 +71,20 @@ class OfficialRelease:
     @property
     def place(self) -> str:
         return ", ".join(self._bases.values())
+
+    async def releases(self) -> set[Version]:
+        """Return the Kubernetes releases with known checksums, or none if the site is down."""
+        base = self._bases["kubernetes"]
+        known = published_releases("kubernetes", str(Platform(arch=Platform.here().arch)))
+        if not known or self._reach.down_since(base) is not None:
+            return set()
+        path = f"v{max(known)}/bin/linux/{Platform.here().arch}/kubectl.sha256"
+        try:
+            async with connected() as client:
+                await Transfer(client, self._reach, base, Path(), silent, self._within).small(path)
+        except GivesWay:
+            return set()
+        return known
 
     async def provide(self, request: Request, into: Path, report: Report) -> Provided:
         base = self._bases.get(request.project, "")

@@ -14,12 +14,13 @@ from pathlib import Path
 
 from pawl.adapters.artifacts.cache import Cache
 from pawl.adapters.artifacts.catalog import Platform
+from pawl.adapters.artifacts.conda import CondaForge
 from pawl.adapters.artifacts.download import ETCD_RELEASES, KUBERNETES_RELEASES, OfficialRelease
 from pawl.adapters.artifacts.gobuild import GoModules
 from pawl.adapters.artifacts.local import Known, LocalDirectory
 from pawl.adapters.artifacts.packages.packaged import Packaged, WithKubeadm
 from pawl.adapters.artifacts.packages.repository import KubeletPackages
-from pawl.adapters.artifacts.resolver import CACHE, Resolver
+from pawl.adapters.artifacts.resolver import CACHE, UNOFFICIAL, Resolver
 from pawl.adapters.artifacts.source import Source
 from pawl.adapters.artifacts.unreachable import Reach
 from pawl.adapters.files import cache_home
@@ -27,6 +28,7 @@ from pawl.compat.knowledge.checksums import published
 from pawl.model.errors import ConfigError
 from pawl.model.settings.artifacts import ArtifactsConfig
 from pawl.model.settings.layout import KubeletAs
+from pawl.model.version import Version
 from pawl.ports.artifacts import Artifacts
 
 GIGABYTE = 10**9
@@ -42,6 +44,18 @@ class ArtifactStore:
     cache: Cache
     builder: GoModules
     max_bytes: int
+    prebuilt_sources: tuple[OfficialRelease | CondaForge, ...] = ()
+
+    async def prebuilt_releases(self) -> tuple[Version, ...]:
+        """Return the Kubernetes releases that need no build, in ascending order.
+
+        These are the cached releases and those that a configured source offers now. The query uses
+        the network and can take some seconds.
+        """
+        found = {*await self.resolver.held("kubernetes")} & {*await self.resolver.held("kubeadm")}
+        for source in self.prebuilt_sources:
+            found |= await source.releases()
+        return tuple(sorted(found))
 
 
 def artifact_store(
@@ -69,6 +83,7 @@ def artifact_store(
     known: dict[str, Source | str] = {
         CACHE: CACHE,
         "build": builder,
+        "conda-forge": CondaForge(),
         "download": OfficialRelease(
             reach,
             kubernetes=environment.get("PAWL_KUBERNETES_RELEASES", KUBERNETES_RELEASES),
@@ -91,7 +106,7 @@ def artifact_store(
             reach,
             key=config.packages_key,
             online=online,
-            builds="build" in config.sources,
+            builds=not UNOFFICIAL.keys().isdisjoint(config.sources),
             known=checksums,
         )
         packages = Resolver(
@@ -101,4 +116,5 @@ def artifact_store(
             platform=Platform(arch=Platform.here().arch, packages=config.package_format),
         )
         artifacts = Packaged(packages, resolver)
-    return ArtifactStore(artifacts, resolver, cache, builder, max_bytes)
+    prebuilt = tuple(s for s in order if isinstance(s, OfficialRelease | CondaForge))
+    return ArtifactStore(artifacts, resolver, cache, builder, max_bytes, prebuilt)

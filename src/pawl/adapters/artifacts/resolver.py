@@ -4,7 +4,7 @@ Everything a source brings passes the same gate: the binary must be what its nam
 content, and handed out from the cache after its hash was verified. A line says who served what was
 not there yet.
 
-What was built on this machine lies in the same cache, and is handed out only to who allows builds.
+Unofficial builds share the cache, but are served only if their source is in the configured order.
 """
 
 from __future__ import annotations
@@ -25,11 +25,8 @@ from pawl.ports.artifacts import Artifact, ArtifactProgress, Report, silent
 
 CACHE = "cache"
 """The word for the cache in the order of sources; it is not a Source, all others end in it."""
-BUILD = "build"
-"""The source that builds. Its programs are upstream's, but not the files that upstream released."""
-
-
-_OFF = "`build` is not among the sources (artifacts.sources, or --source)"
+UNOFFICIAL = {"build": "was built on this machine", "conda-forge": "was built by conda-forge"}
+"""The sources whose binaries differ from the official releases, each with its origin."""
 
 
 class Resolver:
@@ -51,7 +48,7 @@ class Resolver:
         self._order = tuple(order)
         self._max_bytes = max_bytes
         self._platform = platform or Platform(arch=Platform.here().arch)  # hosts run Linux
-        self._builds = any(getattr(source, "name", "") == BUILD for source in self._order)
+        self._excluded = UNOFFICIAL.keys() - {getattr(s, "name", "") for s in self._order}
 
     async def fetch(
         self,
@@ -113,8 +110,8 @@ class Resolver:
         return tuple(sorted(Version.parse(v) for v, parts in have.items() if names <= parts))
 
     def _allows(self, source: str) -> bool:
-        """Whether who brought it into the cache (`Artifact.source`) is allowed here."""
-        return self._builds or not source.startswith(f"{BUILD} ")
+        """Return whether a cache entry with this `Artifact.source` may be served."""
+        return source.partition(" ")[0] not in self._excluded
 
     async def take(
         self, component: str, version: str, source: Source, *, progress: Report = silent
@@ -135,8 +132,10 @@ class Resolver:
                     damage.append(found.damage)
                     progress(ArtifactProgress(text=found.damage))
             elif not self._allows(found.source):
+                origin = found.source.partition(" ")[0]
                 damage.append(
-                    f"its {part.name} {request.version} was built on this machine, and {_OFF}"
+                    f"its {part.name} {request.version} {UNOFFICIAL[origin]}, and `{origin}` is "
+                    "not among the sources (artifacts.sources, or --source)"
                 )
             else:
                 served[part.name] = found

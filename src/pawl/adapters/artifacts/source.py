@@ -70,7 +70,7 @@ Provided = dict[str, Files]
 
 class Source(Protocol):
     name: str
-    """"local", "download" or "build": what `sources` in pawl.yaml and `--source` call it."""
+    """The name of the source in `artifacts.sources` and `--source`."""
 
     @property
     def place(self) -> str:

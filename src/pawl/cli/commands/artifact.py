@@ -27,7 +27,7 @@ from pawl.model.settings.artifacts import ArtifactsConfig
 from pawl.model.settings.config import Config
 from pawl.ports.artifacts import Artifact
 
-SourceName = Literal["cache", "download", "build"]
+SourceName = Literal["cache", "download", "conda-forge", "build"]
 
 app = App(
     name="artifact",
@@ -69,7 +69,8 @@ def fetch(
     Where pawl.yaml says `layout.kind: kubeadm`, the kubelet comes in its Debian or RPM packages.
 
     Names: kubernetes (all but kubeadm), etcd (with etcdctl and etcdutl), or one component.
-    `--source build` compiles them from Go modules, for a lab.
+    For a lab, `--source conda-forge` installs Kubernetes with micromamba, and `--source build`
+    compiles Go modules.
 
     For example:
 

@@ -1471,7 +1471,7 @@ _pawl() {
                 COMPREPLY=( $(compgen -f -- "${cur}") )
                 ;;
               --source)
-                local -a _c=("cache" "download" "build")
+                local -a _c=("cache" "download" "conda-forge" "build")
                 local _q
                 COMPREPLY=()
                 for _x in "${_c[@]}"; do

@@ -146,7 +146,7 @@ complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l help -d 'Displ
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l from -r -F -d 'Look into this directory first.'
-complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l source -x -a 'cache download build' -d 'Ask only these sources, in this order.'
+complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l source -x -a 'cache download conda-forge build' -d 'Ask only these sources, in this order.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l into -r -F -d 'Also put the binaries here, under their names.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l processor -x -a 'amd64 arm64' -d 'That of the hosts; by default the one of this machine.'
 complete -c pawl -n '__fish_pawl_using_command artifact fetch' -l go-cache -r -d 'For a build: default (the machine'\''s own Go caches) or a directory.'

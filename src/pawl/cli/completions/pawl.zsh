@@ -1062,7 +1062,7 @@ _cyclopts_pawl() {
                       ;;
                     --source=*)
                       compset -P '--source='
-                      compadd -- 'cache' 'download' 'build'
+                      compadd -- 'cache' 'download' 'conda-forge' 'build'
                       return
                       ;;
                     --into=*)
@@ -1090,7 +1090,7 @@ _cyclopts_pawl() {
                     '1:kubernetes, etcd, or one component.' \
                     '*:One release or several\: 1.36.0 1.37.0.' \
                     '*--from[Look into this directory first.]:from:_files' \
-                    "*--source[Ask only these sources, in this order.]:source:(cache download build)" \
+                    "*--source[Ask only these sources, in this order.]:source:(cache download conda-forge build)" \
                     '*--into[Also put the binaries here, under their names.]:into:_files' \
                     "*--processor[That of the hosts; by default the one of this machine.]:processor:(amd64 arm64)" \
                     '*--go-cache[For a build\: default (the machine'\''s own Go caches) or a directory.]:go-cache' \

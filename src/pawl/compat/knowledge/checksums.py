@@ -13,6 +13,7 @@ import msgspec
 from pawl.compat.knowledge import bundle
 from pawl.compat.knowledge.rows import Row
 from pawl.compat.knowledge.table import table
+from pawl.model.version import Version
 
 SHA256 = Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
 Archive = Annotated[str, msgspec.Meta(pattern="^(sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}|)$")]
@@ -43,3 +44,8 @@ def _all() -> dict[tuple[str, str, str], Sums]:
 def published(project: str, version: str, platform: str) -> Sums | None:
     """Return the checksums of a release ("kubernetes", "1.37.0", "linux-amd64"), or None."""
     return _all().get((project, version, platform))
+
+
+def published_releases(project: str, platform: str) -> set[Version]:
+    """Return the releases of a project that have checksums for the platform."""
+    return {Version.parse(v) for name, v, built in _all() if (name, built) == (project, platform)}

@@ -16,13 +16,13 @@ class ArtifactsConfig(Section, frozen=True, kw_only=True):
 
     local: LocalPath = ""
     """Directory of the source `local`."""
-    sources: tuple[Literal["local", "cache", "download", "build"], ...] = (
+    sources: tuple[Literal["local", "cache", "download", "conda-forge", "build"], ...] = (
         "local",
         "cache",
         "download",
     )
-    """Leave out what must not be used. `build` compiles the commands from Go modules: upstream's
-    code, but not the files that it released, tested and signed. The lab does."""
+    """The sources to try, in order. `conda-forge` (needs micromamba) and `build` (compiles Go
+    modules) are for test clusters: their binaries are not the official, signed releases."""
     go_cache: str = ""
     """For builds: empty (private), `default`, or a directory."""
     packages: str = "https://pkgs.k8s.io/core:/stable:/v{minor}/{format}"
@@ -36,5 +36,7 @@ class ArtifactsConfig(Section, frozen=True, kw_only=True):
     """Bound of pawl's own cache."""
 
 
-LAB_ARTIFACTS = ArtifactsConfig(sources=("local", "cache", "download", "build"))
-"""What a lab takes: builds too, where the releases cannot be reached."""
+LAB_ARTIFACTS = ArtifactsConfig(
+    sources=("local", "cache", "download", "conda-forge", "build"), max_cache_gb=12.0
+)
+"""The settings for a lab, which falls back to unofficial builds and uses many releases."""
