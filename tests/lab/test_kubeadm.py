@@ -103,7 +103,7 @@ def test_certificate_broken_after_approval_stops_the_run_before_any_stop(
 ) -> None:
     cluster = Cluster(kubeadm_lab, tmp_path)
     pawl = cluster.operator()
-    pawl.plan("--to", "1.37.0", approve=("plan",))
+    pawl.plan("--to", "1.37.0", "--etcd", "keep", approve=("plan",))
     started = cluster.since("cp-2", "kubelet")
     may_fail("preflight")
     with expired_kubelet_certificate(cluster, "cp-2"):
@@ -305,7 +305,7 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.36.0", "coredns:v1.14.2"}
     assert workers(pawl) == {"worker-1": "1.36.0", "worker-2": "1.36.0"}
 
-    pawl.plan("--to", "1.37.0", "--strategy", "nodes=replace")
+    pawl.plan("--to", "1.37.0", "--etcd", "keep", "--strategy", "nodes=replace")
     pawl.run()
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.37.0", "coredns:v1.14.6"}
     assert workers(pawl) == {"worker-1-v1370": "1.37.0", "worker-2-v1370": "1.37.0"}

@@ -633,7 +633,10 @@ def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() ->
 
 def test_every_code_is_proven_here() -> None:
     """But for what is found out beforehand: test_in_use.py and test_accept.py."""
-    assert {f"PAWL-{c}" for c, *_ in CASES} == {c for c in CODES if c[5] in "ECHNW"}
+    assert {f"PAWL-{c}" for c, *_ in CASES} == {c for c in CODES if c[5] in "ECHNW"} - {
+        "PAWL-E033",
+        "PAWL-E034",
+    }  # see tests/sim/test_default_etcd.py
 
 
 def test_every_code_is_documented_with_its_meaning() -> None:

@@ -113,6 +113,7 @@ def test_words_may_be_repeated_or_joined() -> None:
         "--to 1.37.0 --pool gpu --only nodes --strategy nodes=replace",
         "--to 1.37.0 --strategy control-plane=replace --single-step",
         "--to 1.44.0 --allow-untested",
+        "--to 1.37.0 --etcd keep --only nodes",
     ],
 )
 def test_a_target_names_the_options_that_ask_for_it_again(words: str) -> None:

@@ -14,30 +14,33 @@ from pathlib import Path
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from pawl.app import own_plans
 from pawl.app.cluster import Cluster
 from pawl.app.observe import observe_twice
 from pawl.app.releases import Newest, exact, known, releases
-from pawl.compat.app import waivers
+from pawl.compat.app import kubeadm_config, waivers
 from pawl.compat.app.plan_evidence import LOOKS, NOT_HERE, Found, Look, ask_staged
 from pawl.compat.app.tables import tables_of
 from pawl.compat.knowledge.rows import newest
-from pawl.compat.knowledge.store import Knowledge
+from pawl.compat.knowledge.store import Knowledge, shipped
 from pawl.engine.checksums import pinned
 from pawl.model.accept import Waiver
 from pawl.model.binaries import Binaries
-from pawl.model.errors import PawlError
+from pawl.model.errors import ArtifactError, PawlError, Refused, StepFailed, Unreachable
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import LeftOut, Plan, Source, Target
+from pawl.model.plan import KEEP, LeftOut, Plan, Source, Target
 from pawl.model.settings.config import Config
-from pawl.model.version import Minor
+from pawl.model.version import Minor, minor_of
 from pawl.planning import planner
 from pawl.ports.artifacts import Report, silent
 from pawl.ports.hosts import Runtime
 from pawl.ports.journal import Journal
 from pawl.rules import versions
+from pawl.rules.default_etcd import with_default
 from pawl.rules.experience import Experience, of_runs
+from pawl.rules.kubeadm_manifests import KubeadmConfig
 from pawl.rules.plan_evidence import PlanEvidence
 from pawl.rules.run_view import fold
 
@@ -52,8 +55,10 @@ Pinning = Callable[[Plan, ClusterState], Awaitable[tuple[ClusterState, tuple[Bin
 
 
 class Goal(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a cluster shall go: `kubernetes` and `etcd` as a minor ("1.37") or a release
-    ("1.37.0"), "" for what stays as it is.
+    """The requested versions: `kubernetes` and `etcd` as a minor ("1.37") or a release ("1.37.0").
+
+    An empty version leaves the product unchanged, except that an etcd that kubeadm manages is
+    upgraded along with Kubernetes (`pawl.rules.default_etcd`). `etcd="keep"` prevents that.
 
     `strategies` says how a part is changed (default: in-place), `only` which parts are (default:
     all), `pool` whose nodes. `single_step` goes without emulation, and gives up that way back.
@@ -109,6 +114,12 @@ async def plan_with_state(
     accepted, by_rule = waivers.load_if_there(Path(config.findings.waivers))
     with cluster.gathering():
         state = await observe_twice(cluster.observer, cluster.clock)
+        kubeadm = None
+        if config.layout.kind == "kubeadm" and goal.kubernetes and not goal.etcd:
+            try:
+                kubeadm = kubeadm_config.parsed(await cluster.kube.kubeadm_config())
+            except (StepFailed, Unreachable):  # the checks report why the API is unavailable
+                goal = replace(goal, etcd=KEEP)
         made = await compute(
             goal,
             config,
@@ -123,6 +134,7 @@ async def plan_with_state(
             knowledge=tables,
             experience=experienced(cluster.journal),
             as_of=as_of,
+            kubeadm=kubeadm,
         )
     return made, state
 
@@ -154,6 +166,7 @@ async def compute(
     knowledge: Knowledge | None = None,
     experience: Experience | None = None,
     as_of: Source | None = None,
+    kubeadm: KubeadmConfig | None = None,
 ) -> Plan:
     """Return the plan for a state, with what `look` finds out and the sums that `pin` finds;
     without them it cannot be run. Raises `Refused` with every reason."""
@@ -161,9 +174,10 @@ async def compute(
     meant = releases(goal.releases, known or {}, running)
     if not goal.allow_untested and known:
         # An unknown minor has no known release. Assume its first one, so that PAWL-K003 refuses it.
-        minors = [Minor.parse(text) for text in (goal.kubernetes, goal.etcd) if text]
+        minors = [Minor.parse(text) for text in (goal.kubernetes, goal.etcd) if minor_of(text)]
         meant = {**{str(m): f"{m}.0" for m in minors if m not in known}, **meant}
-    target = target_of(goal, meant)
+    requested = target_of(goal, meant)
+    target = with_default(requested, state, kubeadm, knowledge or shipped(), goal.releases)
     if look is not None:
         found = await look(state, target, meant)
     else:
@@ -173,7 +187,7 @@ async def compute(
             await ask_staged(state, target, runtime) if runtime is not None else (),
         )
 
-    def make(state: ClusterState, binaries: Sequence[Binaries] = ()) -> Plan:
+    def make(target: Target, state: ClusterState, binaries: Sequence[Binaries] = ()) -> Plan:
         return planner.plan(
             state,
             target,
@@ -188,20 +202,49 @@ async def compute(
             as_of=as_of,
         )
 
-    plan = make(state)  # refuses before anything is fetched, and tells what is needed
-    if pin is None:
-        return plan
-    fetched = await pin(plan, state)
-    if look is not None and any(it.why == NOT_HERE for it in found.evidence.not_asked):
-        found = await look(state, target, meant)  # what was fetched can be asked now
-    return make(*fetched)
+    try:
+        plan = make(target, state)  # refuses before anything is fetched, and lists what is needed
+        if pin is None:
+            return plan
+        fetched = await pin(plan, state)
+        if look is not None and any(it.why == NOT_HERE for it in found.evidence.not_asked):
+            found = await look(state, target, meant)  # what was fetched can be asked now
+        return make(target, *fetched)
+    except Refused as refused:
+        if target == requested:
+            raise
+        others = tuple(c for c in found.complaints if c.component != "etcd")
+        found = Found(found.evidence, others)
+        unrelated = _refusal_reasons(partial(make, requested, state))
+        hint = _opt_out_hint(target)
+        raise Refused([r if r in unrelated else f"{r} {hint}" for r in refused.reasons]) from None
+    except ArtifactError as error:
+        if target == requested or "etcd" not in str(error):
+            raise
+        raise ArtifactError(f"{error}\n{_opt_out_hint(target)}") from error
+
+
+def _refusal_reasons(make: Callable[[], Plan]) -> tuple[str, ...]:
+    try:
+        make()
+    except Refused as refused:
+        return refused.reasons
+    return ()
+
+
+def _opt_out_hint(target: Target) -> str:
+    return (
+        f"The plan includes etcd {target.etcd} by default; to upgrade only Kubernetes, pass "
+        "`--etcd keep`."
+    )
 
 
 def target_of(goal: Goal, meant: Mapping[str, str]) -> Target:
     """Return the goal with exact releases; `meant`: that of each minor."""
     return Target(
         kubernetes=exact(goal.kubernetes, "Kubernetes", meant),
-        etcd=exact(goal.etcd, "etcd", meant),
+        etcd="" if goal.etcd == KEEP else exact(goal.etcd, "etcd", meant),
+        etcd_choice="keep" if goal.etcd == KEEP else msgspec.UNSET,
         etcd_strategy=goal.strategies.get("etcd", "in-place"),
         control_plane_strategy=goal.strategies.get("control-plane", "in-place"),
         node_strategy=goal.strategies.get("nodes", "in-place"),

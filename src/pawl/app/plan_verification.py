@@ -22,7 +22,7 @@ from pawl.compat.knowledge import bundle
 from pawl.engine import plan_records
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import ClusterState
-from pawl.model.plan import Plan
+from pawl.model.plan import KEEP, Plan
 from pawl.model.text import line
 from pawl.model.version import Version
 from pawl.planning.as_planned import as_planned
@@ -101,7 +101,7 @@ async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, Cluster
         raise Refused([f"{error}."]) from error
     goal = Goal(
         kubernetes=target.kubernetes,
-        etcd=target.etcd,
+        etcd=target.etcd or KEEP,
         strategies={
             "etcd": target.etcd_strategy,
             "control-plane": target.control_plane_strategy,

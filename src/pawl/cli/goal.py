@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pawl.app.plan import PARTS, STRATEGIES, Goal, Part, Strategy
 from pawl.app.releases import is_release
 from pawl.model.errors import ConfigError
+from pawl.model.plan import KEEP
 from pawl.model.version import Minor, Version
 
 
@@ -23,9 +24,10 @@ def goal(
 ) -> Goal:
     """Return the goal that these options mean. Raises ConfigError with every mistake in them."""
     problems: list[str] = []
-    if not to and not etcd:
+    version = "" if etcd == KEEP else etcd
+    if not to and not version:
         problems.append("say what to go to: --to 1.37 (Kubernetes), --etcd 3.6, or both")
-    for name, text, of, major in (("--to", to, "Kubernetes", 1), ("--etcd", etcd, "etcd", 3)):
+    for name, text, of, major in (("--to", to, "Kubernetes", 1), ("--etcd", version, "etcd", 3)):
         if text and not _is_version(text):
             problems.append(f"{name} {text} is neither a minor (1.37) nor a release (1.37.0)")
         elif text and Minor.parse(text).major != major:
@@ -50,7 +52,7 @@ def goal(
         problems.append("--pool chooses nodes, but --only leaves nodes out")
     parts: tuple[Part, ...] = ("nodes",) if pool and not chosen else tuple(chosen)
     asked: tuple[tuple[str, set[Part]], ...] = (
-        (f"--etcd {etcd}" if etcd else "", {"etcd"}),
+        (f"--etcd {etcd}" if version else "", {"etcd"}),
         (f"--to {to}" if to else "", {"control-plane", "nodes"}),
         *((f"--strategy {part}={how}", {part}) for part, how in strategies.items()),
     )

@@ -27,6 +27,8 @@ Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "lande
 SecondsFrom = Literal["table", "pods", "runs", "setting", "itself"]
 """Where a predicted time comes from (`pawl.rules.predict`)."""
 SCHEMA = 17
+KEEP = "keep"
+"""The value that replaces an etcd version to leave etcd unchanged."""
 
 
 class Exit(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +76,14 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     pool: OptionalName = ""
     allow_untested: bool = False
     """Whether the target may be a minor that the release data does not cover."""
+    etcd_choice: Literal["kubeadm", "keep"] | msgspec.UnsetType = msgspec.UNSET
+    """"kubeadm" if pawl chose `etcd` by default, and "keep" if the operator opted out of that."""
+
+    @property
+    def requested(self) -> dict[str, str]:
+        """Return the versions by product as the operator stated them, without defaults."""
+        etcd = {"kubeadm": "", "keep": KEEP}.get(self.etcd_choice or "", self.etcd)
+        return {p: v for p, v in (("kubernetes", self.kubernetes), ("etcd", etcd)) if v}
 
     @property
     def options(self) -> str:
@@ -83,7 +93,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
             "control-plane": self.control_plane_strategy,
             "nodes": self.node_strategy,
         }
-        given = [("--to", self.kubernetes), ("--etcd", self.etcd), ("--pool", self.pool)]
+        etcd = self.etcd or self.requested.get("etcd", "")
+        given = [("--to", self.kubernetes), ("--etcd", etcd), ("--pool", self.pool)]
         given += [("--only", part) for part in self.only]
         given += [("--strategy", f"{p}={how}") for p, how in strategies.items() if how == "replace"]
         words = [word for option, value in given if value for word in (option, value)]

@@ -26,6 +26,8 @@ class KubeadmConfig(msgspec.Struct, frozen=True, kw_only=True):
     pod_subnet: str = ""
     service_subnet: str = "10.96.0.0/12"
     etcd_servers: str = ""
+    external_etcd: bool = False
+    etcd_image_tag: str = ""
 
 
 _WRITTEN = {

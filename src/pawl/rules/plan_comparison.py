@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from pawl.model.accept import Waiver
@@ -59,6 +59,7 @@ def _comparable(plan: Plan) -> Plan:
     return replace(
         plan,
         cluster="",  # compared with pawl.yaml before a run
+        target=replace(plan.target, etcd_choice=UNSET),  # only the resulting version matters
         source=source,
         data_version=0,  # other data matters only if it leads to other steps or checksums
         findings=(),

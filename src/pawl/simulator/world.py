@@ -118,6 +118,8 @@ class World:
     """How often something has happened: what is the same needs no second look."""
     add_ons: dict[str, SimAddOn] = field(default_factory=dict)
     """By their workloads."""
+    kubeadm_etcd: str = "{}"
+    """The `etcd` section of kubeadm-config, as YAML."""
     kubeadm_config: str = "1.36.0"
     """The release that kubeadm's configuration of the cluster names."""
     kubeadm_flags: tuple[str, ...] = ()

@@ -27,8 +27,9 @@ def in_the_way(journal: Journal, wanted: Bundle) -> tuple[str, ...]:
     run = unfinished(journal)
     if not run or goes_back(journal, run):
         return ()
-    towards = journal.plan(view_of(journal, run).plan).releases
-    if towards == wanted:
+    plan = journal.plan(view_of(journal, run).plan)
+    towards = plan.releases
+    if towards == bundle.exact(wanted) or plan.target.requested == wanted:
         return ()
     return (
         f"run {run} to {bundle.told(towards)} is not over, and {bundle.told(wanted)} is wanted: "

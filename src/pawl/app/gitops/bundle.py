@@ -10,10 +10,11 @@ from typing import Any
 
 from pawl.app.releases import is_release
 from pawl.model.errors import ConfigError
+from pawl.model.plan import KEEP
 from pawl.ports.repository import Repository
 
 Bundle = dict[str, str]
-"""Product -> exact release: {"etcd": "3.6.14", "kubernetes": "1.37.0"}."""
+"""Product -> exact release: {"etcd": "3.6.14", "kubernetes": "1.37.0"}. etcd may be "keep"."""
 PRODUCTS = ("etcd", "kubernetes")
 
 
@@ -26,12 +27,18 @@ def read(text: str, where: str) -> Bundle:
         f"{'3.6.14' if product == 'etcd' else '1.37.0'}"
         for product, version in found.items()
         if not (isinstance(version, str) and is_release(version))
+        and (product, version) != ("etcd", KEEP)
     ]
-    if not found:
+    if not exact(found):
         problems.append('names no version; write {"etcd": "3.6.14"}, or "kubernetes", or both')
     if problems:
         raise ConfigError(where, problems)
     return found
+
+
+def exact(bundle: Bundle) -> Bundle:
+    """Return the entries that name a release, omitting `"etcd": "keep"`."""
+    return {product: version for product, version in bundle.items() if version != KEEP}
 
 
 def committed(repository: Repository, file: Path) -> Iterator[Bundle]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pawl.app.cluster import Cluster
-from pawl.app.gitops.bundle import Bundle, committed
+from pawl.app.gitops.bundle import Bundle, committed, exact
 from pawl.app.plan import Goal, Part, Strategy, plan
 from pawl.model.plan import Plan
 from pawl.model.version import Version
@@ -19,7 +19,7 @@ async def planned(cluster: Cluster, versions: Bundle) -> Plan:
 
     Nobody is asked to approve it: a pull request is none yet, and a merge approves by itself."""
     strategies: dict[Part, Strategy] = dict.fromkeys(cluster.config.gitops.replaces, "replace")
-    if "etcd" in strategies and "etcd" in versions:
+    if "etcd" in strategies and "etcd" in exact(versions):
         state = await cluster.observer.observe()
         if needs_downgrade(state, Version.parse(versions["etcd"])):
             strategies["etcd"] = "in-place"
@@ -39,7 +39,7 @@ def gone_further(repository: Repository, file: Path, wanted: Bundle, made: Plan)
     """Return what runs in a newer release than is merged, a sentence each, and was never merged: a
     person has upgraded it. The next job, which any merge or a schedule starts, must not take that
     back; a merge that goes back from what was merged before does."""
-    runs = made.source.releases
+    runs, wanted = made.source.releases, exact(wanted)
     ahead = [p for p in wanted if p in runs and Version.parse(runs[p]) > Version.parse(wanted[p])]
     known = list(committed(repository, file)) if ahead else []
     return tuple(

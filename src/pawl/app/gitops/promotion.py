@@ -83,7 +83,7 @@ async def revert(
     text = repository.text(file) or ""
     now = bundle.read(text, str(file))
     before = _before(repository, file, now)
-    changed = {p: v for p, v in before.items() if now.get(p) != v}
+    changed = {p: v for p, v in bundle.exact(before).items() if now.get(p) != v}
     back: dict[str, Plan] = {}
     kept: dict[str, tuple[str, ...]] = {}
     for product, version in changed.items():

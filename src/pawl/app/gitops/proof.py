@@ -40,7 +40,7 @@ def proof(
     runs = {run for product, run in brought(source.journal).items() if product in new}
     reports = (report, *(report_on(source, run) for run in sorted(runs - {report.run})))
     reasons = []
-    if not versions.items() <= ran.items():
+    if not bundle.exact(versions).items() <= ran.items():
         reasons.append(
             f"the last run in {name} went to {bundle.told(ran) or 'nothing'}, and its file says "
             f"{bundle.told(versions)}"

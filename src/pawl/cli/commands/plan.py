@@ -115,7 +115,13 @@ async def _reviewed(given: Path | None, goal: Goal, saved: Path) -> tuple[Plan, 
 def plan(
     *,
     to: Annotated[str, Parameter(help="Kubernetes minor or release: 1.37 or 1.37.0.")] = "",
-    etcd: Annotated[str, Parameter(help="etcd minor or release: 3.6 or 3.6.14.")] = "",
+    etcd: Annotated[
+        str,
+        Parameter(
+            help="etcd minor or release (3.6 or 3.6.14), or keep. If kubeadm manages etcd, "
+            "the default is the version that kubeadm installs."
+        ),
+    ] = "",
     strategy: Annotated[
         list[str] | None,
         Parameter(

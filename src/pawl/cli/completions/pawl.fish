@@ -727,7 +727,7 @@ complete -c pawl -n '__fish_pawl_using_command plan' -l help -d 'Display this me
 complete -c pawl -n '__fish_pawl_using_command plan' -s h -d 'Display this message and exit.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l version -d 'Display application version.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l to -r -d 'Kubernetes minor or release: 1.37 or 1.37.0.'
-complete -c pawl -n '__fish_pawl_using_command plan' -l etcd -r -d 'etcd minor or release: 3.6 or 3.6.14.'
+complete -c pawl -n '__fish_pawl_using_command plan' -l etcd -r -d 'etcd minor or release (3.6 or 3.6.14), or keep. If kubeadm manages etcd, the de…'
 complete -c pawl -n '__fish_pawl_using_command plan' -l strategy -r -d 'PART=HOW, repeatable. PART: etcd, control-plane or nodes. HOW: in-place (defaul…'
 complete -c pawl -n '__fish_pawl_using_command plan' -l only -r -d 'Only these parts: etcd, control-plane, nodes.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l pool -r -d 'Only the nodes of this pool.'

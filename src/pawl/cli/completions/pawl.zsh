@@ -1282,7 +1282,7 @@ _cyclopts_pawl() {
           esac
           _arguments \
             '*--to[Kubernetes minor or release\: 1.37 or 1.37.0.]:to' \
-            '*--etcd[etcd minor or release\: 3.6 or 3.6.14.]:etcd' \
+            '*--etcd[etcd minor or release (3.6 or 3.6.14), or keep. If kubeadm manages etcd, the de…]:etcd' \
             '*--strategy[PART=HOW, repeatable. PART\: etcd, control-plane or nodes. HOW\: in-place (defaul…]:strategy' \
             '*--only[Only these parts\: etcd, control-plane, nodes.]:only' \
             '*--pool[Only the nodes of this pool.]:pool' \

@@ -47,8 +47,10 @@ def _config(document: Node) -> KubeadmConfig:
         "pod_subnet": document.text("networking", "podSubnet"),
         "service_subnet": document.text("networking", "serviceSubnet"),
         "etcd_servers": servers or value_of(extra["etcd"], "--advertise-client-urls"),
+        "etcd_image_tag": document.text("etcd", "local", "imageTag"),
     }
-    return KubeadmConfig(extra_args=extra, **{name: said for name, said in told.items() if said})
+    given = {name: value for name, value in told.items() if value}
+    return KubeadmConfig(extra_args=extra, external_etcd=bool(servers), **given)
 
 
 def _arguments(node: Node | None) -> tuple[str, ...]:

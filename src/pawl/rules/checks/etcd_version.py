@@ -4,15 +4,51 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from pawl.compat.knowledge.rows import newest
-from pawl.model.findings import Finding, finding
-from pawl.model.version import Minor, Version, minor_of
+from pawl.model.findings import Finding, Severity, finding
+from pawl.model.version import Minor, Version
 from pawl.rules import etcd
 from pawl.rules.checks.facts import Facts, check
+from pawl.rules.default_etcd import DEFAULT, MINIMUM, is_managed, pinned_version, required
 
-MINIMUM = "kubeadm minimum external"
-DEFAULT = "kubeadm default"
-"""Names of rows in the `demands` knowledge table."""
+
+@check(
+    E033="the plan upgrades etcd by default",
+    E034="kubeadm-config pins another etcd version",
+)
+def kubeadm_etcd(facts: Facts) -> Iterator[Finding]:
+    """Explain an etcd target that pawl chose, and warn if `imageTag` differs from the target."""
+    if not facts.touches_etcd:
+        return
+    target = Version.parse(facts.target.etcd)
+    pinned = pinned_version(facts.evidence.kubeadm if facts.evidence else None)
+    if facts.target.etcd_choice == "kubeadm":
+        minor = Minor.parse(facts.target.kubernetes)
+        default = pinned or required(facts.knowledge, DEFAULT, minor) or target
+        origin = (
+            "etcd.local.imageTag in kubeadm-config is" if pinned else f"kubeadm {minor} installs"
+        )
+        bugs = ", a release with known bugs" if etcd.bad(default) else ""
+        explanation = finding(
+            "E033",
+            "etcd",
+            f"is upgraded to {target}, because {origin} {default}{bugs}.",
+            "To leave etcd unchanged, pass `--etcd keep`. To choose another release, pass it "
+            "with `--etcd`.",
+        )
+        yield replace(explanation, severity=Severity.INFO)
+    if pinned and pinned != target:
+        yield finding(
+            "E034",
+            "ConfigMap kube-system/kubeadm-config",
+            f"sets etcd.local.imageTag to {pinned}, but this plan installs etcd {target}. A "
+            f"control plane that joins later would run {pinned}.",
+            "After the run, update or remove the setting with "
+            "`kubectl -n kube-system edit configmap kubeadm-config`.",
+            warn=True,
+        )
 
 
 @check(E025="etcd stays on an outdated release")
@@ -27,12 +63,13 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
         return
     final = Version.parse(facts.target.etcd) if facts.touches_etcd else min(running)
     minor = Minor.parse(facts.target.kubernetes)
-    stacked = any(facts.state.installed(m.host, "etcd").pod for m in facts.state.members)
+    config = facts.evidence.kubeadm if facts.evidence else None
+    unpinned = is_managed(facts.state, config) and not (config and config.etcd_image_tag)
     problems, needed = [], final
-    if (minimum := _required(facts, MINIMUM, minor)) and final < minimum:
+    if (minimum := required(facts.knowledge, MINIMUM, minor)) and final < minimum:
         problems.append(f"kubeadm {minor} supports only etcd {minimum} or later.")
         needed = minimum
-    if stacked and (default := _required(facts, DEFAULT, minor)) and final < default:
+    if unpinned and (default := required(facts.knowledge, DEFAULT, minor)) and final < default:
         problems.append(
             f"kubeadm {minor} installs etcd {default}, also on control planes that join later."
         )
@@ -46,7 +83,7 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
             "E025",
             "etcd",
             f"runs {final} after this plan. {' '.join(problems)}",
-            f"To upgrade etcd too, pass --etcd {release}.",
+            f"To upgrade etcd too, pass `--etcd {release}`.",
             warn=True,
         )
 
@@ -64,11 +101,3 @@ def hash_comparison(facts: Facts) -> Iterator[Finding]:
             "Before the run, check that `etcdctl endpoint hashkv --cluster` prints equal hashes.",
             warn=True,
         )
-
-
-def _required(facts: Facts, demand: str, minor: Minor) -> Version | None:
-    """Return the etcd version in the given row for a Kubernetes minor version, if there is one."""
-    for row in facts.knowledge.demands:
-        if (row.on, row.demand, minor_of(row.minor)) == ("etcd", demand, minor):
-            return Version.parse(row.value)
-    return None

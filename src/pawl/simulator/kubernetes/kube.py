@@ -73,7 +73,7 @@ class SimKube(SimPort):
         arguments = ", ".join(f"{{name: {name}, value: {value}}}" for name, value in pairs)
         return (
             f"kind: ClusterConfiguration\nkubernetesVersion: v{world.kubeadm_config}\n"
-            f"apiServer: {{extraArgs: [{arguments}]}}\n"
+            f"apiServer: {{extraArgs: [{arguments}]}}\netcd: {world.kubeadm_etcd}\n"
         )
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:

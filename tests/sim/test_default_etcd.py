@@ -1,0 +1,147 @@
+"""The etcd version that a plan gets by default where kubeadm manages etcd."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from harness import virtual
+from msgspec.structs import replace
+
+from pawl.app.gitops import bundle
+from pawl.app.gitops.planned import planned
+from pawl.app.plan import Goal, compute, plan, plan_with_state
+from pawl.app.plan_verification import executable
+from pawl.app.progress import SILENT
+from pawl.compat.knowledge.rows import newest
+from pawl.compat.knowledge.store import shipped
+from pawl.model.errors import ArtifactError, ConfigError, Refused
+from pawl.model.plan import Plan
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.virtual import run_virtual
+
+GOAL = Goal(kubernetes="1.37.0")
+HINT = "`--etcd keep`"
+KNOWN = newest(shipped().releases)
+
+
+def cluster(kubernetes: str = "1.36.0", etcd: str = "3.6.8", *, kubeadm: bool = True) -> SimCluster:
+    return SimCluster(
+        kubeadm=kubeadm, kubernetes=kubernetes, etcd_version=etcd, workers=1, elections=None
+    )
+
+
+def messages(made: Plan) -> dict[str, str]:
+    return {f.code.removeprefix("PAWL-"): f.message for f in made.findings}
+
+
+@pytest.mark.parametrize(
+    ("kubernetes", "etcd", "goal", "expected"),
+    [
+        ("1.31.4", "3.5.15", Goal(kubernetes="1.32.3"), "3.5.32"),
+        ("1.31.4", "3.5.15", Goal(kubernetes="1.34.3"), "3.6.11"),
+        ("1.33.4", "3.5.21", Goal(kubernetes="1.34.3", releases={"3.6": "3.6.14"}), "3.6.14"),
+        ("1.34.3", "3.6.5", Goal(kubernetes="1.35.0"), "3.6.11"),
+        ("1.36.0", "3.6.8", GOAL, "3.7.0"),
+        ("1.36.0", "3.6.8", replace(GOAL, only=("etcd", "control-plane")), "3.7.0"),
+        ("1.36.0", "3.6.8", replace(GOAL, only=("control-plane",)), ""),
+        ("1.36.0", "3.6.8", replace(GOAL, etcd="keep"), ""),
+        ("1.36.0", "3.6.8", Goal(kubernetes="1.36.2"), ""),
+        ("1.36.0", "3.7.3", GOAL, ""),
+        ("1.37.0", "3.6.8", GOAL, ""),
+    ],
+)
+def test_default_etcd_version(kubernetes: str, etcd: str, goal: Goal, expected: str) -> None:
+    async def make() -> Plan:
+        sim = cluster(kubernetes, etcd)
+        return await compute(goal, sim.config, sim.state(), known=KNOWN)
+
+    made = run_virtual(make())
+    assert made.target.etcd == expected
+    assert ("E033" in messages(made)) == bool(expected)
+    assert any(step.id.startswith("etcd/") for step in made.steps) == bool(expected)
+
+
+@virtual
+async def test_plan_explains_the_default_and_warns_after_an_opt_out() -> None:
+    default = messages(await plan(cluster().session(), GOAL))
+    assert default["E033"] == "is upgraded to 3.7.0, because kubeadm 1.37 installs 3.7.0."
+    assert "E025" not in default
+    assert "E025" in messages(await plan(cluster().session(), replace(GOAL, etcd="keep")))
+
+
+@virtual
+async def test_external_etcd_is_not_upgraded_by_default() -> None:
+    assert (await plan(cluster(kubeadm=False).session(), GOAL)).target.etcd == ""
+
+
+@pytest.mark.parametrize(
+    ("section", "expected"),
+    [
+        ("{local: {imageTag: 3.6.8-0}}", ""),
+        ("{local: {imageTag: custom}}", ""),
+        ("{local: {imageTag: v3.6.14}}", "3.6.14"),
+        ("{external: {endpoints: ['https://127.0.0.1:2379']}}", ""),
+    ],
+)
+def test_default_follows_kubeadm_config(section: str, expected: str) -> None:
+    async def make() -> Plan:
+        sim = cluster()
+        sim.world.kubeadm_etcd = section
+        return await plan(sim.session(), GOAL)
+
+    assert run_virtual(make()).target.etcd == expected
+
+
+@virtual
+async def test_plan_warns_of_an_image_tag_that_it_makes_stale() -> None:
+    sim = cluster()
+    sim.world.kubeadm_etcd = "{local: {imageTag: 3.6.8-0}}"
+    assert "3.6.8" in messages(await plan(sim.session(), replace(GOAL, etcd="3.6.14")))["E034"]
+
+
+@virtual
+async def test_only_refusals_caused_by_the_default_name_the_opt_out() -> None:
+    sim = cluster()
+    state = sim.state()
+    state = replace(state, members=tuple(replace(m, alarms=("NOSPACE",)) for m in state.members))
+    with pytest.raises(Refused) as refused:
+        await compute(replace(GOAL, strategies={"etcd": "replace"}), sim.config, state, known=KNOWN)
+    hinted = {reason.split()[0]: HINT in reason for reason in refused.value.reasons}
+    assert (hinted["PAWL-E021"], hinted["PAWL-E003"]) == (True, False)
+
+
+@virtual
+async def test_missing_artifact_of_the_default_names_the_opt_out() -> None:
+    async def missing(*_: object) -> Any:
+        raise ArtifactError("no source has etcd 3.7.0")
+
+    sim = cluster()
+    with pytest.raises(ArtifactError, match=HINT):
+        await compute(GOAL, sim.config, sim.state(), known=KNOWN, pin=missing)
+
+
+@pytest.mark.parametrize("etcd", ["", "keep"])
+def test_plan_from_another_machine_passes_verification(etcd: str) -> None:
+    async def verify() -> None:
+        session = cluster().session()
+        made, _ = await plan_with_state(session, replace(GOAL, etcd=etcd))
+        assert await executable(session, made, SILENT) == made
+
+    run_virtual(verify())
+
+
+@pytest.mark.parametrize(("entry", "expected"), [("", "3.7.0"), (', "etcd": "keep"', "")])
+def test_gitops_file_can_opt_out(entry: str, expected: str) -> None:
+    wanted = bundle.read(f'{{"kubernetes": "1.37.0"{entry}}}', "versions.json")
+
+    async def make() -> Plan:
+        return await planned(cluster().session(), wanted)
+
+    made = run_virtual(make())
+    assert (made.target.etcd, made.target.requested) == (expected, wanted)
+
+
+def test_gitops_file_needs_a_version_besides_keep() -> None:
+    with pytest.raises(ConfigError, match="names no version"):
+        bundle.read('{"etcd": "keep"}', "versions.json")
