@@ -195,3 +195,13 @@ def test_excerpt_is_redacted_escaped_and_short() -> None:
     assert line.startswith("listening\\u001b[2J with token=[redacted]")
     assert line.endswith("root cause")
     assert len(line) < 500
+
+
+def test_excerpt_omits_errors_of_the_process_that_was_stopped_for_the_upgrade() -> None:
+    old = (
+        "panic: last week\nStopping etcd.service - etcd...\nerror: http: Server closed\n"
+        "etcd.service: Deactivated successfully.\nStopped etcd.service - etcd.\n"
+    )
+    restart = "Stopped etcd.service - etcd.\nStarted etcd.service - etcd.\n"
+    assert relevant_lines(f"{old}error: unknown flag\n{restart}") == ["error: unknown flag"]
+    assert "error: http: Server closed" in relevant_lines(old)

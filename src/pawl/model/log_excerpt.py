@@ -20,13 +20,18 @@ _NOISE = re.compile(
     r"|\S+: (?:Scheduled restart|Failed with result|Consumed|Deactivated|Start request)"
 )
 _VARYING = re.compile(r"\d+")
+_STOP = re.compile(r"^Stopping .*\.\.\.\n(?:.*\n)*?Stopped .*", re.MULTILINE)
+"""A requested stop in a unit's journal. systemd logs no "Stopping" for an automatic restart."""
 
 
 def relevant_lines(log: str) -> list[str]:
     """Return the last distinct error lines, or the last lines if none is an error.
 
-    The result is redacted, escaped and shortened, so it is safe to print and to store.
+    Lines from before the unit's last requested stop are ignored if any lines follow it, because
+    they come from the previous release. The result is redacted, escaped and shortened, so it is
+    safe to print and to store.
     """
+    log = _STOP.split(log.rstrip())[-1].strip() or log
     lines = [text for text in redact(log).splitlines() if text and not _NOISE.match(text)]
     errors = [text for text in lines if _ERROR.search(text)]
     # A crash loop repeats the same lines with other timestamps and process IDs.
