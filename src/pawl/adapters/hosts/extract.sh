@@ -45,7 +45,7 @@ mkdir -p -- "$into"
 for name; do
 	for layer in $layers; do
 		file=$layer/usr/local/bin/$name
-		[ ! -e "$file" ] && [ ! -L "$file" ] || break
+		if [ -e "$file" ] || [ -L "$file" ]; then break; fi
 	done
 	if [ -f "$file" ] && [ ! -L "$file" ]; then
 		write "$into/$name" <"$file"

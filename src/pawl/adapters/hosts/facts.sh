@@ -41,7 +41,8 @@ elif [ -d /sys/fs/cgroup/memory ]; then
 fi
 first_line epoch "$epoch" 0
 for record in "$epoch.stopped"/*/record; do # by guard.sh; after a boot all units start by themselves
-	[ -r "$record" ] && { read -r _ && read -r since; } <"$record" || continue
+	[ -r "$record" ] || continue
+	{ read -r _ && read -r since; } <"$record" || continue
 	[ "$since" = "$boot" ] || [ -e "${record%/record}/pod.yaml" ] || continue
 	record=${record%/record}
 	say stopped "${record##*/}"

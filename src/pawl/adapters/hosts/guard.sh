@@ -180,7 +180,7 @@ in_cluster() { kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout
 beside_balancers() {
 	new=$(in_cluster get daemonset kube-proxy -o 'jsonpath={.metadata.annotations.deprecated\.daemonset\.template\.generation}')
 	[ -n "$new" ] || return 0
-	marks=node-role.kubernetes.io/control-plane,node.kubernetes.io/exclude-from-external-load-balancers
+	marks='node-role.kubernetes.io/control-plane,node.kubernetes.io/exclude-from-external-load-balancers'
 	for node in $(in_cluster get nodes -l "$marks" -o name); do
 		in_cluster delete pods -l "k8s-app=kube-proxy,pod-template-generation!=$new" \
 			--field-selector "spec.nodeName=${node#node/}" --wait=false
@@ -263,7 +263,7 @@ fi
 if [ -n "$window" ]; then
 	read -r up _ </proc/uptime
 	up=${up%.*}${up#*.}
-	[ "$up" -ge "${window%-*}" ] && [ "$up" -le "${window#*-}" ] ||
+	{ [ "$up" -ge "${window%-*}" ] && [ "$up" -le "${window#*-}" ]; } ||
 		fail 76 "the order came $((up - ${window%-*}))0 ms after the others were looked at: later than policy.timeouts.check_ttl allows"
 fi
 

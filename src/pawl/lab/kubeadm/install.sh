@@ -13,6 +13,7 @@ mount -t overlay -o "lowerdir=$below/empty:/" overlay "$below/host"
 mount -t overlay -o "lowerdir=$below/host,upperdir=$image,workdir=$image.work" overlay "$below/machine"
 mount --bind /dev "$below/machine/dev"
 mount --bind "$packages" "$below/machine/mnt"
+# shellcheck disable=SC2016 # the inner shell expands these
 chroot "$below/machine" sh -ec '
     export DEBIAN_FRONTEND=noninteractive
     dpkg --force-unsafe-io --install /mnt/*.deb

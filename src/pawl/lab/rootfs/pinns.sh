@@ -20,5 +20,5 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
-# shellcheck disable=SC2086
+# shellcheck disable=SC2016,SC2086
 if [ -n "$new" ]; then unshare $new sh -c 'for each; do sysctl -qw "$each"; done' sh $sysctls; fi

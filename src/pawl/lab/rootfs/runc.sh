@@ -6,9 +6,10 @@ edits='s/"oomScoreAdj": *-[0-9]*/"oomScoreAdj":0/; s/"hugepageLimits": *\[[^]]*]
 previous=''
 for word; do
     if [ "$previous" = --bundle ]; then
+        # shellcheck disable=SC2013 # each line is one word
         for capability in $(grep -o 'CAP_[A-Z_]*' "$word/config.json" | sort -u); do
             case ,$may, in
-            *,"$(echo "${capability#CAP_}" | tr A-Z a-z)",*) ;;
+            *,"$(echo "${capability#CAP_}" | tr '[:upper:]' '[:lower:]')",*) ;;
             *) edits="$edits; s/\"$capability\"/\"CAP_CHOWN\"/g" ;; # which it has
             esac
         done

@@ -11,6 +11,7 @@ shift 4
 renice -n 19 -p $$ >/dev/null 2>&1
 
 # The key of a client is the JSON of what is told of it, copied from the record as it stands there.
+# shellcheck disable=SC2016 # awk expands these
 clients='
 BEGIN {
 	text = "\"([^\"\\\\]|\\\\.)*\""
