@@ -29,6 +29,7 @@ from pawl_process import SETTLES, Event, Pawl, PawlRun
 from pawl import open_session
 from pawl.adapters.etcd import EtcdReader
 from pawl.lab.cluster import Lab
+from support_failed_requests import Outage, balancer_outages
 
 OLD, NEW = "3.5.33", "3.6.14"
 QUICK: dict[str, Any] = {
@@ -147,11 +148,12 @@ class Cluster:
         assert done.returncode == 0, f"{line} on {machine}: {done.stdout}{done.stderr}"
         return done.stdout.strip()
 
-    def serverless(self, since: float) -> bool:
-        """Whether HAProxy has had no API server to connect to since then (Unix time). On an
-        overloaded machine all answer /readyz too late at times, and new connections are reset."""
-        log = self.ssh("lb", f"journalctl -u haproxy --no-pager -o cat --since @{int(since)}")
-        return "has no server available" in log
+    def balancer_outages(self) -> list[Outage]:
+        """Return the intervals in which HAProxy had no API server.
+
+        On an overloaded machine, all API servers can miss the /readyz timeout at the same time.
+        """
+        return balancer_outages(self.ssh("lb", "journalctl -u haproxy --no-pager -o short-unix"))
 
     def write(self, machine: str, path: str, text: str, mode: str = "644") -> None:
         self.ssh(

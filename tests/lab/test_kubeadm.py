@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,7 +11,6 @@ from typing import Any
 
 import pytest
 import yaml
-from failed_requests import failed_requests
 from faulty import Cluster
 from journals import may_fail
 from pawl_process import Event, Pawl, PawlRun
@@ -21,6 +19,7 @@ from test_lab import all_serve, ssh
 from pawl.lab.cluster import Lab
 from pawl.lab.kubeadm.releases import RELEASES
 from support_binaries import binaries
+from support_failed_requests import failed_requests
 from support_pki import Credential, encoded
 
 KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf")
@@ -227,7 +226,6 @@ def test_no_request_fails_behind_a_balancer_that_only_asks_readyz(
         pawl.plan("--to", "1.37.0", "--only", "control-plane", approve=("plan",))
         told = {s["disruption"] for s in pawl.steps if "/swap/" in s["id"]}
         assert told == {"none: it leaves the load balancer by its shutdown delay of 5 s"}
-        began = time.time()
         run = PawlRun(pawl, "--no-wait")
         assert run.finish() == 1, run.said()
         assert "needs the approval control-plane-finish" in run.why()
@@ -235,10 +233,9 @@ def test_no_request_fails_behind_a_balancer_that_only_asks_readyz(
         pawl("abort")
         servers = {(a["version"], a["emulation_version"]) for a in pawl.whole()["api_servers"]}
         assert servers == {("1.37.0", "1.36")}
-        asked = {lane.name: lane for lane in pawl.measured().lanes}
-        assert asked["api new"].requests > 100
-        failed = {name: asked[name].failed for name in ("api new", "api reused")}
-        assert failed == {"api new": 0, "api reused": 0} or cluster.serverless(began)
+        measured = pawl.measured()
+        assert next(lane for lane in measured.lanes if lane.name == "api new").requests > 100
+        assert failed_requests(measured, cluster.balancer_outages(), excuse_elections=False) == []
     finally:
         cluster.ssh("lb", f"mv {HAPROXY}.before {HAPROXY} && systemctl restart haproxy")
 
@@ -258,7 +255,7 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
     """It takes up the API servers as the test before has left them. Then the workers and the
     add-ons go back, and forward again on new machines. Two hosts have no crictl."""
     two_left = {"limits": {"min_api_servers": 2}}
-    cluster, began = Cluster(kubeadm_lab, tmp_path), time.time()
+    cluster = Cluster(kubeadm_lab, tmp_path)
     pawl = cluster.operator(policy=two_left, probes=PROBES)
     config = kubeadm_config(cluster)
     del config["apiServer"]["extraArgs"]  # as if pawl had set the shutdown flags
@@ -297,7 +294,7 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
     assert measured.etcd is not None
     assert measured.watch is not None
     assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
-    assert failed_requests(measured) == [] or cluster.serverless(began)
+    assert failed_requests(measured, cluster.balancer_outages()) == []
 
     add_ons = "k8s-app in (kube-proxy, kube-dns)"
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.37.0", "coredns:v1.14.6"}

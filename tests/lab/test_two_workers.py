@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 import yaml
-from failed_requests import failed_requests
 from faulty import NEW, Cluster, eventually
 from pawl_process import HANG, Pawl
 
@@ -21,6 +20,7 @@ from pawl.model.events import AnyEvent, EffectDone, RunStarted
 from pawl.ports.journal import Journal
 from pawl.probes import process
 from pawl.rules.run_view import fold
+from support_failed_requests import failed_requests
 from support_order import failures, out_of_order
 from support_postgres import Postgres
 
@@ -109,6 +109,6 @@ def test_two_clusters_land_though_the_worker_of_one_is_killed(
         assert failures(events(journal)) == []
         assert out_of_order(journal.plan(pawl.digest), events(journal)) == []
         measured = pawl.measured()
-        assert failed_requests(measured) == [] or cluster.serverless(events(journal)[0].at)
+        assert failed_requests(measured, cluster.balancer_outages()) == []
         assert measured.etcd is not None
         assert measured.etcd.lost == 0
