@@ -1,7 +1,7 @@
 # For other repositories: `repo:` this one, `id: pawl-lint`, `args: [--kube-version, "1.37"]`.
 - id: pawl-lint
   name: pawl lint (removed Kubernetes APIs)
-  description: Finds removed APIs and fields in Kubernetes manifests at the minor you go to.
+  description: Finds removed APIs and fields in Kubernetes manifests for a target minor version.
   entry: pawl lint --fail-on blockers
   language: python
   types_or: [yaml, json]

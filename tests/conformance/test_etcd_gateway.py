@@ -340,13 +340,14 @@ async def test_the_versions_in_which_objects_lie_are_read_page_by_page(
         Counted(what="values in etcd", objects=1),
         Missed(
             where="etcd",
-            why="in which version rules.example.com lie is not seen: it is encrypted at rest",
+            why="cannot determine the storage version of rules.example.com: the value is encrypted "
+            "at rest",
         ),
     )
     own = stored.Store(elsewhere=("networking.k8s.io/servicecidrs",))
     (missed,) = await stored.read(gateway, [url], own, [CIDRS])
     assert isinstance(missed, Missed)
-    assert "an etcd of its own" in missed.why
+    assert "a separate etcd cluster" in missed.why
     (missed,) = await stored.read(gateway, [dead], stored.Store(), [CIDRS, RULES])
     assert isinstance(missed, Missed)
     assert missed.where == "etcd/servicecidrs.networking.k8s.io"

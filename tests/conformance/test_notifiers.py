@@ -94,7 +94,7 @@ async def test_a_mail_server_with_a_foreign_certificate_gets_no_password(
     pki: tuple[Authority, Path, Path], mailbox: Mailbox, tmp_path: Path
 ) -> None:
     other = Authority(tmp_path)
-    with pytest.raises(Undeliverable, match="not reached"):
+    with pytest.raises(Undeliverable, match="is unreachable"):
         await mail(pki, mailbox.port, ca=str(other.ca)).send(NOTIFICATION)
     assert mailbox.mails == []
     assert mailbox.logins == []
@@ -117,7 +117,7 @@ async def test_an_address_cannot_add_headers(
     import msgspec
 
     evil = msgspec.structs.replace(NOTIFICATION, to=("a@example.com\nBcc: b@example.com",))
-    with pytest.raises(Undeliverable, match="cannot write to"):
+    with pytest.raises(Undeliverable, match="cannot send to"):
         await mail(pki, mailbox.port).send(evil)
     nobody = msgspec.structs.replace(NOTIFICATION, to=())
     with pytest.raises(Undeliverable, match="no address for ada"):
@@ -145,7 +145,7 @@ async def test_anything_but_2xx_is_undelivered_and_says_no_secret(
 ) -> None:
     posts.status = [status]
     hook = WebhookNotifier("ops", Secret(f"{posts.url}/hook/{TOKEN}"), ca=str(pki[0].ca))
-    with pytest.raises(Undeliverable, match=f"ops answered HTTP {status}") as refused:
+    with pytest.raises(Undeliverable, match=f"ops returned HTTP {status}") as refused:
         await hook.send(NOTIFICATION)
     assert TOKEN not in str(refused.value)
     assert len(posts.received) == 1

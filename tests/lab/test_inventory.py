@@ -283,7 +283,7 @@ def test_each_owner_is_told_once_by_mail_and_webhook(
     assert (box.mails, posts.received) == ([], [])
     posts.status = [500]
     first = pawl(cluster, "watch", "--once", "--config", str(config))
-    assert "ops answered HTTP 500" in first.stderr
+    assert "ops returned HTTP 500" in first.stderr
     posts.status = [200]
     for _ in range(2):
         again = pawl(cluster, "watch", "--once", "--config", str(config))

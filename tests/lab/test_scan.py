@@ -155,10 +155,10 @@ def test_what_1_37_breaks_is_found_with_its_grade(cluster: Rig) -> None:
     }
     written = by_path["live/ServiceCIDR/written"]
     assert written["replacement"] == "networking.k8s.io/v1"
-    assert "ci applied it at networking.k8s.io/v1beta1" in written["evidence"][0]
+    assert "ci applied the object with networking.k8s.io/v1beta1" in written["evidence"][0]
     messages = [f["message"] for f in report["findings"] if f["path"] == "clients/admin"]
     assert any("velero-server/v1.9 calls it as admin" in m for m in messages)
-    assert "fails already" in by_path["helm/default/shop"]["message"]
+    assert "already fails" in by_path["helm/default/shop"]["message"]
 
 
 def test_the_kubeconfig_alone_and_a_fetched_log(cluster: Rig) -> None:
@@ -366,7 +366,7 @@ def test_what_1_37_cannot_read_in_etcd_is_found_and_its_own_server_cannot(cluste
     finding = found(report)["etcd/workloads.scheduling.k8s.io"]
     assert (code, finding["rule"], finding["grade"]) == (2, "stored-unreadable", "proven")
     assert "as scheduling.k8s.io/v1alpha2" in finding["message"]
-    assert finding["evidence"] == ["the first of them: default/gang"]
+    assert finding["evidence"] == ["examples: default/gang"]
     assert found(scan(cluster, target="1.36")[1]).keys().isdisjoint({finding["path"]})
 
     beta = "--runtime-config=scheduling.k8s.io/v1beta1=true"

@@ -171,7 +171,7 @@ def test_marks_of_a_host_that_belong_to_no_file() -> None:
     host: Any = Liar()
     [missed] = asyncio.run(remote(host, AuditLog(host="cp-1", path="/a"), (b"x",), 7.0))
     assert isinstance(missed, Missed)
-    assert "broke off" in missed.why
+    assert "was interrupted" in missed.why
 
 
 def test_an_audit_log_that_somebody_fetched() -> None:
@@ -185,5 +185,5 @@ def test_an_audit_log_that_somebody_fetched() -> None:
 
     file: Any = File()
 
-    with pytest.raises(Unreachable, match="a line of over 64 MB"):
+    with pytest.raises(Unreachable, match="a line is longer than 64 MB"):
         list(blocks(file))

@@ -131,7 +131,7 @@ def test_data_that_others_can_write_is_not_used(site: Publisher, writable: str) 
     site.publish()
     site.install()
     (site.installed if writable == "file" else site.installed.parent).chmod(0o775)
-    with pytest.raises(ConfigError, match="other users can modify it"):
+    with pytest.raises(ConfigError, match="other users can modify this path"):
         bundle.load(site.installed)
 
 

@@ -109,7 +109,7 @@ def test_a_release_of_a_tenants_own_making_takes_no_gigabytes() -> None:
     with soon():
         found, unread = helm._linted(Judge(shipped(), "1.37"), f"{head}[{'a,' * 30_000_000}]", "x")
     assert found == ()
-    assert [n.why for n in unread] == ["holds an object that no API server would take"]
+    assert [n.why for n in unread] == ["contains an object too large for the API server"]
 
 
 def test_a_sample_whose_square_is_infinite_is_none() -> None:

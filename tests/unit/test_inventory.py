@@ -354,7 +354,7 @@ def test_a_quiet_cluster_is_clean_and_an_unread_one_never() -> None:
 def test_targets_that_make_no_sense_are_refused() -> None:
     with pytest.raises(ConfigError, match="newer than the target"):
         taken(to="1.30")
-    with pytest.raises(ConfigError, match="nothing is known"):
+    with pytest.raises(ConfigError, match="no release data for"):
         taken(to="1.99")
 
 

@@ -270,14 +270,20 @@ def test_a_user_corrects_adds_and_drops_rows() -> None:
     ("data", "said"),
     [
         ({"drop": ["gates NodeSwop"]}, "no such row; did you mean 'gates NodeSwap'?"),
-        ({"drop": ["gates NodeSwap", "apis"]}, "drop 'apis': the shipped table apis has no such"),
-        ({"drop": ["plugins PodPreset"]}, "there is no table 'plugins' of apis, gates"),
+        ({"drop": ["gates NodeSwap", "apis"]}, "drop 'apis': table apis has no such"),
+        ({"drop": ["plugins PodPreset"]}, "unknown table 'plugins'; expected one of apis, gates"),
         ({"gates": [{**GATE, "source": " "}]}, "$.gates[0].source: says nothing"),
-        ({"gates": [{**GATE, "stages": []}]}, "$.gates[0].stages: a gate has at least one stage"),
+        (
+            {"gates": [{**GATE, "stages": []}]},
+            "$.gates[0].stages: a feature gate needs at least one stage",
+        ),
         ({"gates": [GATE, GATE]}, "gates G: stands 2 times"),
         ({"releases": [{**RELEASE, "released": "soon"}]}, "released: 'soon' is no day"),
         ({"releases": [{**RELEASE, "latest": "1.99"}]}, "latest: '1.99' is no release"),
-        ({"fields": [{**FIELD, "where": {"v1/Pod": ["spec.x"]}}]}, "'v1/Pod' is no group/version"),
+        (
+            {"fields": [{**FIELD, "where": {"v1/Pod": ["spec.x"]}}]},
+            "'v1/Pod' is not a group/version",
+        ),
     ],
 )
 def test_a_correction_that_would_do_nothing_or_harm_is_refused(
@@ -292,7 +298,7 @@ def test_a_correction_that_would_do_nothing_or_harm_is_refused(
 
 @pytest.mark.parametrize("word", ["1.37.x", "1.37.", "1.37.2.3", "١.٣٧", "1.-37", "1.37-rc.1"])
 def test_what_is_no_minor_is_refused_and_not_taken_for_the_nearest(word: str) -> None:
-    with pytest.raises(ConfigError, match="is no Kubernetes minor"):
+    with pytest.raises(ConfigError, match="is not a Kubernetes minor"):
         queries.demand_known(shipped(), word)
     assert queries.demand_known(shipped(), " v1.36.2+k3s1 ") == "1.36"
 
@@ -300,7 +306,9 @@ def test_what_is_no_minor_is_refused_and_not_taken_for_the_nearest(word: str) ->
 def test_the_minor_before_the_oldest_is_where_everything_is_removed_after() -> None:
     assert queries.demand_span(shipped(), "v1.15", "1.37.2") == ("1.15", "1.37")
     assert queries.removals(shipped(), "1.15", "1.37") == queries.removals(shipped())
-    with pytest.raises(ConfigError, match="'' is no Kubernetes minor"):  # an unset variable of a CI
+    with pytest.raises(
+        ConfigError, match="'' is not a Kubernetes minor"
+    ):  # an unset variable of a CI
         queries.demand_known(shipped(), "")
     for since, to in (("1.14", "1.37"), ("1.15", "1.15"), ("1.37", "1.30"), ("1.30", "1.30")):
         with pytest.raises(ConfigError):

@@ -146,8 +146,8 @@ def test_a_finding_says_who_when_where_and_what_to_do() -> None:
     assert (finding.rule, finding.minor, finding.replacement) == ("api-removed", "1.25", LIVE)
     assert finding.owner == "team-a"
     assert finding.evidence == (
-        f"ci wrote it at {GONE} on 2024-01-01 (managedFields)",
-        "kept in Helm release a/x",
+        f"ci wrote the object with {GONE} on 2024-01-01 (managedFields)",
+        "managed by Helm release a/x",
     )
     (planned,) = plan_findings([finding])
     assert (planned.code, planned.severity) == ("PAWL-S001", B)
@@ -288,7 +288,7 @@ def test_a_client_is_named_with_its_host_address_and_verbs() -> None:
     assert "5 requests (list, watch)" in text
     assert "cp-1, cp-2" in text
     assert "198.18.0.9" in text
-    assert "counted by the API server on cp-1 too" in text
+    assert "also reported by the API server metrics on cp-1" in text
 
 
 def test_what_the_tables_lack_is_taken_from_the_record() -> None:
@@ -322,10 +322,10 @@ def test_a_release_is_proven_and_its_hooks_are_not_built_by_an_upgrade() -> None
     finding = one(*SERVED, release(findings=(LINTED,)))
     assert (finding.path, finding.line, finding.namespace) == ("helm/a/web", 7, "a")
     assert (finding.severity, finding.grade, finding.fixable) == (B, "proven", False)
-    assert "next helm upgrade of the release fails" in finding.message
-    assert finding.evidence == ("revision 3 (failed), kept in a Secret",)
+    assert "next helm upgrade of the release will fail" in finding.message
+    assert finding.evidence == ("revision 3 (failed), stored in a Secret",)
     before = one(SERVED[1], release(findings=(LINTED,)))
-    assert "fails already" in before.message
+    assert "already fails" in before.message
     assert before.severity == W  # and this upgrade changes nothing
     assert found(*SERVED, release(hooks=(LINTED,))) == [("api-removed", W, "proven")]
 

@@ -74,12 +74,12 @@ def test_a_value_tells_its_version_in_each_encoding() -> None:
     ("value", "why"),
     [
         (b"k8s:enc:aescbc:v1:key1:\x00\x01", "encrypted at rest"),
-        (b"\xd9\xd9\xf7\xa1", "in a way that pawl cannot read"),
-        (b"k8s\x00", "no protobuf"),
-        (b"k8s\x00\x0a\x50\x0a\x02v1", "no protobuf"),
-        (b"k8s\x00\x12\x02v1", "no protobuf"),
-        (b'{"apiVersion": 1}', "no JSON"),
-        (b"", "in a way that pawl cannot read"),
+        (b"\xd9\xd9\xf7\xa1", "unsupported encoding"),
+        (b"k8s\x00", "not valid protobuf"),
+        (b"k8s\x00\x0a\x50\x0a\x02v1", "not valid protobuf"),
+        (b"k8s\x00\x12\x02v1", "not valid protobuf"),
+        (b'{"apiVersion": 1}', "not valid JSON"),
+        (b"", "unsupported encoding"),
     ],
 )
 def test_what_cannot_be_told_is_said(value: bytes, why: str) -> None:
@@ -113,7 +113,7 @@ def test_what_the_target_cannot_read_refuses_and_names_the_first_objects() -> No
     assert (found.code, found.severity, found.minor) == ("PAWL-S017", "blocker", "1.36")
     assert found.where == "etcd/priorityclasses.scheduling.k8s.io"
     assert found.message == (
-        "2 objects lie in etcd as scheduling.k8s.io/v1alpha1, which an API server of 1.36 or newer "
-        "cannot read: it can list no priorityclasses at all; the first of them: old, older."
+        "2 objects are stored in etcd as scheduling.k8s.io/v1alpha1, which API servers 1.36 and "
+        "later cannot read: listing priorityclasses fails; examples: old, older."
     )
     assert "kubectl replace" in found.remedy

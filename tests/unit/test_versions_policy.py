@@ -44,7 +44,7 @@ def test_each_policy_chooses_with_reasons() -> None:
     assert (quarter.target, quarter.when) == ("1.36.6", "2026-11-24")
     assert [h.minor for h in year.hops] == ["1.36", "1.37", "1.38"]
     assert year.when > "2027-01-01"  # 1.38 is only expected
-    assert "not known" in " ".join(year.reasons)
+    assert "is an estimate" in " ".join(year.reasons)
     assert (stay.target, stay.when) == ("1.37.2", "2027-01-29")
     assert [h.release for h in stay.hops] == ["1.36.6", "1.37.2"]
 
@@ -67,7 +67,7 @@ def test_a_cluster_without_support_goes_now_and_not_to_another_dead_end() -> Non
     rows = (row("1.33", "2025-04-23", "2026-06-28", "1.33.13", "2026-06-11"), *ROWS)
     quarter = advise(rows, "1.33", "2026-11-24", "2026-10-28").choices[0]
     assert quarter.target == "1.35.10"
-    assert "1.34 is itself out of support" in quarter.reasons[0]
+    assert "1.34 will also be out of support" in quarter.reasons[0]
 
 
 def test_three_minors_at_once_are_named_for_what_they_are() -> None:
@@ -84,13 +84,13 @@ def test_three_minors_at_once_are_named_for_what_they_are() -> None:
 
     target, when, why = year("1.33.5")
     assert (target, when) == ("1.36.6", "2026-12-17")
-    assert "without support since 2026-06-28" in why
-    assert "does not fit" not in why
-    assert "workers move once" in why
+    assert "out of support since 2026-06-28" in why
+    assert "not suitable" not in why
+    assert "workers are upgraded once" in why
     target, when, why = year("1.31")
     assert (target, when) == ("1.35.10", "2026-12-17")
-    assert "1.34 is itself out of support since 2026-10-28" in why
-    assert "4 hops of the control plane; workers move 2 times" in why
+    assert "1.34 has also been out of support since 2026-10-28" in why
+    assert "4 control plane upgrades; workers are upgraded 2 times" in why
 
 
 def test_a_day_in_the_past_knows_no_later_patch() -> None:
@@ -98,7 +98,7 @@ def test_a_day_in_the_past_knows_no_later_patch() -> None:
     quarter = answer.choices[0]
     assert quarter.when == "2026-05-01"
     assert [(h.release, h.age) for h in quarter.hops] == [
-        ("1.36.x (the newest patch of that day)", None)
+        ("1.36.x (the latest patch on that date)", None)
     ]
     assert answer.latest_patch == ""
     hops = {h.minor: h.release for h in answer.choices[1].hops}
@@ -113,7 +113,7 @@ def test_without_the_internet_a_refresh_leaves_the_answer(
     assert command(current="1.36.0", at=shipped().as_of, refresh=True) == 3
     said = capsys.readouterr()
     assert next(r.latest for r in shipped().releases if r.minor == "1.37") in said.out
-    assert "not refreshed:" in said.err
+    assert "refresh failed:" in said.err
 
 
 def test_a_release_grows_older_from_one_refresh_to_the_next(
@@ -138,13 +138,13 @@ def test_a_new_minor_is_supported_though_no_table_names_its_end() -> None:
     answer = advise((*ROWS, new), "1.37.2", "2027-05-01", "2027-05-01")
     assert (answer.choices[0].target, answer.choices[0].when) == ("1.38.0", "2027-05-01")
     assert "out of support" not in text(answer)
-    assert "1.38.0, 136 days old, end of life not known" in text(answer)
+    assert "1.38.0, 136 days old, end of life unknown" in text(answer)
 
 
 def test_a_minor_whose_expected_day_has_passed_is_still_only_expected() -> None:
     answer = ask("1.37.2", "2027-03-01")
     (hop,) = answer.choices[0].hops
-    assert hop.release == "1.38.x (expected, not known to be released)"
+    assert hop.release == "1.38.x (expected, release not confirmed)"
     (event,) = [e for e in answer.calendar if e.title.startswith("Policy n+1")]
     assert not event.certain
 
@@ -209,10 +209,10 @@ def test_the_command_works_offline_and_says_how_old_it_is(
     assert command(current="1.30.0", at="2026-11-24") == 1
     capsys.readouterr()
     command(current="1.30.0", at="2025-01-01")
-    assert f"release data of {shipped().as_of}, a later day" in capsys.readouterr().out
+    assert f"release data of {shipped().as_of}, newer than that date" in capsys.readouterr().out
     with pytest.raises(ConfigError, match=r"1\.16 to 1\.37"):
         command(current="1.99", at="2026-11-24")
-    with pytest.raises(ConfigError, match=r"'1\.38' is not in the table"):  # only expected
+    with pytest.raises(ConfigError, match=r"'1\.38' is not in the release data"):  # only expected
         command(current="1.38", at="2026-11-24")
     capsys.readouterr()
     command(current="1.37", at="2026-11-24")
@@ -221,7 +221,7 @@ def test_the_command_works_offline_and_says_how_old_it_is(
         command(current="1.36", min_age=10**12)
     with pytest.raises(ConfigError, match="--current"):
         command()
-    with pytest.raises(ConfigError, match=r"--min-age -5(.|\n)*no day such as"):
+    with pytest.raises(ConfigError, match=r"--min-age -5(.|\n)*not a valid date"):
         command(current="1.36", at="soon", min_age=-5)
 
 

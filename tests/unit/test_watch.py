@@ -417,6 +417,6 @@ async def test_metrics_are_served_and_nothing_else() -> None:
         assert (await client.get(f"{base}/healthz")).status_code == 200
         assert (await client.get(f"{base}/etc/passwd")).status_code == 404
         assert (await client.post(f"{base}/metrics")).status_code == 405
-    with pytest.raises(ConfigError, match="cannot be listened on"):
+    with pytest.raises(ConfigError, match="cannot listen on"):
         await MetricsServer(server.address, lambda: "").open()
     await server.aclose()

@@ -2,7 +2,7 @@ name: pawl lint
 description: Find removed Kubernetes APIs and fields in manifests before the upgrade does.
 inputs:
   kube-version:
-    description: The minor you go to, such as 1.37.
+    description: Target Kubernetes minor version, such as 1.37.
     required: true
   paths:
     description: Files and directories, separated by spaces.

@@ -1,1 +1,1 @@
-"""What an upgrade will break, and what to do beforehand: removed APIs, flags, notes, add-ons."""
+"""Pre-upgrade compatibility checks: removed APIs and flags, release notes and add-ons."""

@@ -1,7 +1,7 @@
-"""Who owns what, and how to tell them: the ownership file.
+"""The ownership file, which maps objects to owners and owners to notification channels.
 
-An object's own annotation or label says first (`pawl.dev/owner`, `owner`, `team`), then the file's
-last rule that matches, then its namespace. The file also says where each owner is told.
+An object's owner is taken from its annotations or labels (`pawl.dev/owner`, `owner`, `team`), then
+from the last matching rule in the file, and finally from its namespace.
 """
 
 from __future__ import annotations
@@ -13,18 +13,19 @@ import msgspec
 from pawl.model.errors import ConfigError
 
 OWNER_KEYS = ("pawl.dev/owner", "owner", "team")
-"""Annotations, then labels, that name an object's owner; the first that is set counts."""
+"""The annotation and label keys that name an object's owner, in order of precedence. Annotations
+take precedence over labels."""
 
 
 class Tell(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One way to an owner: the notifier's name in pawl.yaml, and for e-mail the addresses."""
+    """A notification channel for an owner: a notifier from pawl.yaml and any email recipients."""
 
     notifier: str
     to: tuple[str, ...] = ()
 
 
 class OwnerRule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`owner` owns what matches all patterns (shell style)."""
+    """Assigns `owner` to objects whose namespace, kind and name all match the glob patterns."""
 
     owner: str
     namespace: str = "*"
@@ -40,14 +41,17 @@ class OwnerRule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 class Ownership(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The whole file. `default` is told about what nobody owns, or whose owner has no way."""
+    """The contents of the ownership file.
+
+    The `default` contacts receive findings that have no owner, or whose owner has no contacts.
+    """
 
     rules: tuple[OwnerRule, ...] = ()
     owners: dict[str, tuple[Tell, ...]] = {}
     default: tuple[Tell, ...] = ()
 
     def of(self, kind: str, namespace: str, name: str) -> str:
-        """Return the owner by the last rule that matches; "" if none does."""
+        """Return an object's owner from the last matching rule, or "" if no rule matches."""
         for rule in reversed(self.rules):
             if rule.covers(kind, namespace, name):
                 return rule.owner
@@ -55,16 +59,16 @@ class Ownership(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 def owner_of(annotations: dict[str, str] | None, labels: dict[str, str] | None) -> str:
-    """Return the owner that an object itself names; "" if it names none."""
-    for kept in (annotations or {}, labels or {}):
+    """Return the owner from an object's annotations or labels, or "" if none is set."""
+    for metadata in (annotations or {}, labels or {}):
         for key in OWNER_KEYS:
-            if value := kept.get(key, "").strip():
+            if value := metadata.get(key, "").strip():
                 return value
     return ""
 
 
 def decode(data: object, where: str) -> Ownership:
-    """Return the ownership in a parsed file; raise ConfigError with the place of a mistake."""
+    """Decode a parsed ownership file. Raises ConfigError with the location of any invalid field."""
     try:
         return msgspec.convert(data if data is not None else {}, type=Ownership)
     except msgspec.ValidationError as error:

@@ -1,15 +1,14 @@
-"""Where to go next, and when: what each upgrade policy would choose, with its reasons.
+"""Recommend the next Kubernetes version and upgrade date under three common upgrade policies.
 
-Three policies that teams really have:
+  n+1   One minor version per quarter: small steps that stay close to the latest release.
+  n+3   Three minor versions once a year, in one maintenance window. Workers are upgraded once,
+        because a kubelet can be three minors older than the API server (two before 1.25).
+  stay  Upgrade only to remain supported, as late as is safe.
 
-  n+1  one minor each quarter: small steps, always near the newest
-  n+3  three minors once a year: one long evening a year; workers move once, since a kubelet may be
-       three minors older than the API server (two before 1.25)
-  stay only what keeps the cluster inside support, as late as is safe
-
-All of them pass through every minor (the control plane cannot skip one), take the latest patch of
-each, and leave out what is younger than the minimum age. Dates are days "2026-11-24" (UTC). Minors
-that are not released yet are expected from the rhythm of the last ones, and always marked so.
+Every policy goes through each minor version, because the control plane cannot skip one. It uses
+the latest patch of each minor and excludes releases younger than the minimum age. Dates are
+YYYY-MM-DD in UTC. Dates of unreleased minors are estimated from the recent release cadence and are
+always marked as expected.
 """
 
 from __future__ import annotations
@@ -31,36 +30,40 @@ from pawl.rules.windows import FOREVER, openings, shown, zone_of
 
 YEAR = timedelta(days=365)
 MARGIN = timedelta(days=30)
-"""How long before the end of support an upgrade should be done."""
+"""How long before the end of support an upgrade should be complete."""
 
 
-_OF_THAT_DAY = "the newest patch of that day"
-_NOT_YET, _DUE = "not released yet", "expected, not known to be released"
-EXPECTED = "expected from the rhythm of the last minors"
-"""The source of a row that no table holds."""
+_OF_THAT_DAY = "the latest patch on that date"
+_NOT_YET, _DUE = "not released yet", "expected, release not confirmed"
+EXPECTED = "estimated from the recent release cadence"
+"""The `source` of a release that is estimated instead of taken from the release data."""
 
 
 class Ages(msgspec.Struct, frozen=True, kw_only=True):
-    """How old a release must be before it is taken, in days: a minor since its .0, and a patch."""
+    """The minimum age in days of a recommended minor version (since its .0) and patch release."""
 
     minor: int = 60
     patch: int = 7
 
 
 class Hop(msgspec.Struct, frozen=True, kw_only=True):
-    """One minor on the way: the release to take, its age in days (None: date not known)."""
+    """One minor upgrade in a recommendation: the target release and its age in days, if known."""
 
     minor: str
     release: str
     age: int | None
     end_of_life: str
     ready: str
-    """The day from which its latest patch is old enough."""
+    """The first date on which the minor version and its latest patch meet the minimum age."""
 
 
 class Choice(msgspec.Struct, frozen=True, kw_only=True):
-    """What a policy says: `when` to go ("" for: nothing to do), through which hops, and why.
-    `window` is the first window of the cluster from that day on, "" where it has none."""
+    """The upgrade that one policy recommends, with its intermediate versions and reasons.
+
+    Attributes:
+        when: The recommended date, or "" if no upgrade is recommended.
+        window: The first maintenance window on or after that date, or "" if none are configured.
+    """
 
     policy: str
     title: str
@@ -72,7 +75,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, order=True):
-    """A day of the coming year. `certain` is false for what is only expected."""
+    """An event in the release calendar. `certain` is false if the date is an estimate."""
 
     day: str
     title: str
@@ -81,12 +84,12 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
 
 class Versions(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer of `pawl versions`."""
+    """The result of `pawl versions`: support status, recommendations and release calendar."""
 
     today: str
     as_of: str
     age: int
-    """Days since the newest release that the data knows of."""
+    """The number of days since the newest release in the release data."""
     current: str
     running: dict[str, tuple[str, ...]]
     end_of_life: str
@@ -106,11 +109,16 @@ def advise(
     running: dict[str, tuple[str, ...]] | None = None,
     schedule: Schedule | None = None,
 ) -> Versions:
-    """Everything that `pawl versions` says about a cluster at `current` ("1.35.3" or "1.35"), which
-    may be changed by this schedule.
+    """Compute a cluster's support status, upgrade recommendations and release calendar.
 
-    Raises KeyError when the minor is in no table (of one that is only expected nothing is known),
-    and ValueError for what is no version.
+    Args:
+        current: The cluster's version, such as "1.35.3" or "1.35".
+        as_of: The date of the release data.
+        schedule: The cluster's maintenance windows.
+
+    Raises:
+        KeyError: The current minor version is not in the release data.
+        ValueError: `current` is not a valid version.
     """
     ages = ages or Ages()
     kubernetes = sorted(
@@ -119,33 +127,33 @@ def advise(
     )
     rows = _expected(kubernetes, today)
     minor = str(Minor.parse(current))
-    here = {r.minor: r for r in rows}[minor]
-    if here.source == EXPECTED:
+    current_release = {r.minor: r for r in rows}[minor]
+    if current_release.source == EXPECTED:
         raise KeyError(minor)
     now = date.fromisoformat(today)
-    place = _Place(rows=rows, here=here, now=now, ages=ages)
-    end = date.fromisoformat(here.end_of_life) if here.end_of_life else None
+    context = _Place(rows=rows, here=current_release, now=now, ages=ages)
+    end = date.fromisoformat(current_release.end_of_life) if current_release.end_of_life else None
     choices = tuple(
-        _in_window(policy(place), schedule or Schedule())
+        _in_window(policy(context), schedule or Schedule())
         for policy in (_quarterly, _yearly, _supported)
     )
-    calendar = tuple(sorted(_calendar(place, choices)))
+    calendar = tuple(sorted(_calendar(context, choices)))
     return Versions(
         today=today,
         as_of=as_of,
         age=(now - date.fromisoformat(as_of)).days,
         current=current,
         running=running or {},
-        end_of_life=here.end_of_life,
+        end_of_life=current_release.end_of_life,
         days_left=(end - now).days if end else None,
-        latest_patch=here.latest,
+        latest_patch=current_release.latest,
         choices=choices,
         calendar=calendar,
     )
 
 
 def _in_window(choice: Choice, schedule: Schedule) -> Choice:
-    """Return the choice with the first opening of the schedule from its day on."""
+    """Add the first maintenance window on or after the recommended date to a recommendation."""
     if not choice.when or schedule == Schedule():
         return choice
     day = datetime.fromisoformat(choice.when).replace(tzinfo=zone_of(schedule.zone)).timestamp()
@@ -157,9 +165,10 @@ def _in_window(choice: Choice, schedule: Schedule) -> Choice:
 
 
 def _known_on(today: str, row: Release) -> Release:
-    """Return the row without a patch that was released after `today`.
+    """Clear a release's latest patch if that patch was published after `today`.
 
-    The tables hold only the newest, so that of an earlier day it is unknown which it was.
+    The release data only has the latest patch, so the patch that was current on an earlier date is
+    unknown.
     """
     if row.latest_released <= today:
         return row
@@ -167,7 +176,7 @@ def _known_on(today: str, row: Release) -> Release:
 
 
 def _expected(rows: list[Release], today: str) -> list[Release]:
-    """Return the table with the minors to expect within 15 months, by the last three intervals."""
+    """Append the minor versions expected within 15 months, based on the last three intervals."""
     dates = [date.fromisoformat(r.released) for r in rows[-4:] if r.released]
     if len(dates) < 2:
         return rows
@@ -195,7 +204,7 @@ def _months_after(day: date, months: int) -> str:
 
 
 class _Place(msgspec.Struct, frozen=True, kw_only=True):
-    """Where a cluster stands: the minor it runs among all `rows`, and the day."""
+    """The inputs to an upgrade policy: all releases, the cluster's minor version and the date."""
 
     rows: Sequence[Release]
     here: Release
@@ -214,21 +223,24 @@ class _Place(msgspec.Struct, frozen=True, kw_only=True):
         return (r for r in self.rows if key(r.minor) > key(self.here.minor))
 
     def reachable(self, day: date) -> list[Release]:
-        """Return the later minors that are old enough on `day`, in order, without a gap."""
+        """Return the consecutive newer minor versions that meet the minimum age on `day`."""
         return list(takewhile(lambda row: self.ready(row) <= day, self.later()))
 
     def choice(
         self, policy: str, title: str, day: date, target: Release, reasons: Iterable[str]
     ) -> Choice:
         hops = tuple(self._hop(r) for r in self.later() if key(r.minor) <= key(target.minor))
-        young = [h for h in hops if h.ready > self.now.isoformat() and h.age is not None]
+        too_recent = [h for h in hops if h.ready > self.now.isoformat() and h.age is not None]
         return Choice(
             policy=policy,
             title=title,
             when=day.isoformat(),
             target=target.latest or target.minor,
             hops=hops,
-            reasons=(*reasons, *(f"{h.release} is too young until {h.ready}" for h in young)),
+            reasons=(
+                *reasons,
+                *(f"{h.release} reaches the minimum age on {h.ready}" for h in too_recent),
+            ),
         )
 
     def _hop(self, row: Release) -> Hop:
@@ -243,111 +255,119 @@ class _Place(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def age(self, row: Release) -> int | None:
-        """Return the days since its latest patch."""
+        """Return the age of a minor version's latest patch in days, or None if it is unknown."""
         released = row.latest_released
         return (self.now - date.fromisoformat(released)).days if released else None
 
 
 def _supported_on(day: date, row: Release) -> bool:
-    """Whether the minor is supported then; so is a new one whose end no table names."""
+    """Return whether a minor version is supported on `day`. True if its end of life is unknown."""
     return not row.end_of_life or row.end_of_life >= day.isoformat()
 
 
 def _quarters(now: date) -> list[date]:
-    """First days of the quarters that begin within a year."""
+    """Return the first day of each quarter that starts within the next year."""
     starts = [date(now.year + y, m, 1) for y in (0, 1) for m in (1, 4, 7, 10)]
     return [d for d in starts if now <= d <= now + YEAR]
 
 
 def _quarterly(place: _Place) -> Choice:
-    here, now = place.here, place.now
+    current, now = place.here, place.now
     title = "one minor each quarter (n+1)"
     for day in [now, *_quarters(now)]:
-        if found := place.reachable(day):
-            # A step that lands outside support is no place to stay: go on to the first that is.
-            target = next((r for r in found if _supported_on(day, r)), found[-1])
+        if eligible := place.reachable(day):
+            # Do not stop at an unsupported version; continue to the first supported one.
+            target = next((r for r in eligible if _supported_on(day, r)), eligible[-1])
             reasons = _why(target, place)
-            if target is not found[0]:
-                reasons = (f"{found[0].minor} is itself out of support by then", *reasons)
+            if target is not eligible[0]:
+                reasons = (f"{eligible[0].minor} will also be out of support by then", *reasons)
             if day > now:
-                reasons = (f"{here.minor} has no successor that is old enough today", *reasons)
+                reasons = (
+                    f"no version after {current.minor} meets the minimum age today",
+                    *reasons,
+                )
             return place.choice("n+1", title, day, target, reasons)
-    return _nothing("n+1", title, f"no minor after {here.minor} is expected within a year")
+    return _nothing("n+1", title, f"no minor after {current.minor} is expected within a year")
 
 
 def _yearly(place: _Place) -> Choice:
-    here, now = place.here, place.now
+    current, now = place.here, place.now
     title = "three minors once a year (n+3)"
-    wanted = f"1.{key(here.minor)[1] + 3}"
+    planned_minor = f"1.{key(current.minor)[1] + 3}"
     hops = list(place.later())[:3]
     if len(hops) < 3:
-        return _nothing("n+3", title, f"{wanted} is not expected within the next 15 months")
+        return _nothing("n+3", title, f"{planned_minor} is not expected within the next 15 months")
     target = hops[-1]
     day = max(now, *(place.ready(hop) for hop in hops))
     reasons = []
     if target.end_of_life and target.end_of_life < day.isoformat():
         later = [r for r in place.reachable(day) if _supported_on(day, r)]
-        reasons.append(f"{wanted} is itself out of support since {target.end_of_life}")
+        reasons.append(f"{planned_minor} has also been out of support since {target.end_of_life}")
         target = later[0] if later else target
-    reasons.append(_evening(here, target))
-    if here.end_of_life and here.end_of_life < now.isoformat():
-        reasons.append(f"{here.minor} has been without support since {here.end_of_life}")
-    if here.end_of_life and day > max(now, date.fromisoformat(here.end_of_life)):
-        without = (day - max(now, date.fromisoformat(here.end_of_life))).days
+    reasons.append(_evening(current, target))
+    if current.end_of_life and current.end_of_life < now.isoformat():
+        reasons.append(f"{current.minor} has been out of support since {current.end_of_life}")
+    if current.end_of_life and day > max(now, date.fromisoformat(current.end_of_life)):
+        unsupported_days = (day - max(now, date.fromisoformat(current.end_of_life))).days
         reasons.append(
-            f"{here.minor} would go on without support for {counted(without, 'day')} until then: "
-            "this policy does not fit from here, move at least one minor before"
+            f"{current.minor} would be out of support for {counted(unsupported_days, 'day')} until "
+            "then, so this policy is not suitable; do at least one minor upgrade before that date"
         )
     if target.released > now.isoformat():
-        reasons.append(f"{target.minor} is not released yet: its day is expected, not known")
+        reasons.append(f"{target.minor} is not released yet; its release date is an estimate")
     return place.choice("n+3", title, day, target, reasons)
 
 
 def _evening(here: Release, target: Release) -> str:
-    """Return what a chain of hops requires of the control plane and of the workers."""
+    """Describe how many control plane and worker upgrades are needed to reach the target."""
     first, last = key(here.minor)[1], key(target.minor)[1]
-    oldest, moves = first, 1  # the workers', and their move to the target at the end
+    oldest = first  # the minor version of the workers
+    worker_upgrades = 1  # the final upgrade to the target
     for minor in range(first + 1, last + 1):
         if minor - oldest > skew.node_may_lag(Minor(1, oldest)):
-            oldest, moves = minor - 1, moves + 1
-    evening = " in one evening" if last - first <= 3 else ""
+            oldest, worker_upgrades = minor - 1, worker_upgrades + 1
+    window = " in one maintenance window" if last - first <= 3 else ""
     return (
-        f"{last - first} hops of the control plane{evening}; workers move "
-        f"{'once' if moves == 1 else f'{moves} times'}, because a kubelet may be "
-        f"{skew.node_may_lag(Minor(1, first))} minors older than the API server"
+        f"{last - first} control plane upgrades{window}; workers are upgraded "
+        f"{'once' if worker_upgrades == 1 else f'{worker_upgrades} times'}, because a kubelet "
+        f"may be {skew.node_may_lag(Minor(1, first))} minors older than the API server"
     )
 
 
 def _supported(place: _Place) -> Choice:
-    here, now = place.here, place.now
-    title = "stay inside support, as late as is safe"
-    if not here.end_of_life:
-        return _nothing("stay", title, f"no end of life is known for {here.minor}")
-    end = date.fromisoformat(here.end_of_life)
+    current, now = place.here, place.now
+    title = "stay supported, upgrading as late as is safe"
+    if not current.end_of_life:
+        return _nothing("stay", title, f"no end of life is known for {current.minor}")
+    end = date.fromisoformat(current.end_of_life)
     day = max(now, end - MARGIN)
-    found = place.reachable(day)
-    if not found:
-        return _nothing("stay", title, f"no successor of {here.minor} is old enough by {day}")
-    target = found[-1]
+    eligible = place.reachable(day)
+    if not eligible:
+        return _nothing(
+            "stay", title, f"no version after {current.minor} meets the minimum age by {day}"
+        )
+    target = eligible[-1]
     if end < now:
-        reasons: tuple[str, ...] = (f"{here.minor} has been without support since {end}: go now",)
+        reasons: tuple[str, ...] = (
+            f"{current.minor} has been out of support since {end}: upgrade now",
+        )
     else:
-        reasons = (f"{here.minor} is supported until {end}; done {MARGIN.days} days before",)
+        reasons = (f"{current.minor} is supported until {end}; upgrade {MARGIN.days} days earlier",)
     reasons += (
-        f"{target.minor} is the newest that is old enough then, and lasts until "
-        f"{target.end_of_life or 'a day that is not known'}",
+        f"{target.minor} is the newest version that meets the minimum age by then, and is "
+        f"supported until {target.end_of_life or 'an unknown date'}",
     )
     return place.choice("stay", title, day, target, reasons)
 
 
 def _why(target: Release, place: _Place) -> tuple[str, ...]:
-    which = "next minor" if target is next(iter(place.later())) else "next supported one"
+    label = "next minor" if target is next(iter(place.later())) else "next supported minor"
     when = "expected on" if target.source == EXPECTED else "released"
-    out = [f"{target.minor} is the {which}, {when} {target.released}"]
+    out = [f"{target.minor} is the {label}, {when} {target.released}"]
     if (age := place.age(target)) is not None:
-        least = place.ages.patch
+        minimum = place.ages.patch
         out.append(
-            f"its latest patch {target.latest} is {counted(age, 'day')} old (at least {least})"
+            f"its latest patch {target.latest} is {counted(age, 'day')} old (minimum: {minimum})"
         )
     if target.end_of_life:
         out.append(f"it is supported until {target.end_of_life}")
@@ -359,7 +379,7 @@ def _nothing(policy: str, title: str, why: str) -> Choice:
 
 
 def _calendar(place: _Place, choices: Iterable[Choice]) -> Iterable[Event]:
-    here, now, last = place.here, place.now, place.now + YEAR
+    current, now, last = place.here, place.now, place.now + YEAR
     for row in place.rows:
         expected = row.source == EXPECTED
         facts = (
@@ -370,14 +390,14 @@ def _calendar(place: _Place, choices: Iterable[Choice]) -> Iterable[Event]:
         for day, title in facts:
             if day and now <= date.fromisoformat(day) <= last:
                 detail = "expected, not announced" if expected else row.end_of_life_from
-                if row is here and "end of life" in title:
-                    detail = f"this cluster runs {here.minor}. {detail}"
+                if row is current and "end of life" in title:
+                    detail = f"this cluster runs {current.minor}. {detail}"
                 yield Event(day=day, title=title, detail=detail, certain=not expected)
     for choice in choices:
         if choice.when and now <= date.fromisoformat(choice.when) <= last:
             yield Event(
                 day=choice.when,
-                title=f"Policy {choice.policy}: upgrade {here.minor} to {choice.target}",
+                title=f"Policy {choice.policy}: upgrade {current.minor} to {choice.target}",
                 detail="; ".join(choice.reasons),
                 certain=not any(
                     h.release.endswith((f"({_NOT_YET})", f"({_DUE})")) for h in choice.hops
@@ -386,7 +406,7 @@ def _calendar(place: _Place, choices: Iterable[Choice]) -> Iterable[Event]:
 
 
 def ics(answer: Versions) -> str:
-    """Return the calendar as iCalendar: all-day events with stable UIDs."""
+    """Render the release calendar as iCalendar, using all-day events with stable UIDs."""
     return icalendar("versions", (_event(event, answer.today) for event in answer.calendar))
 
 

@@ -1,1 +1,1 @@
-"""Where the looks of `pawl.compat` read: manifests, the API, hosts, mail."""
+"""Adapters for the compatibility checks: manifests, the Kubernetes API, hosts and notifiers."""

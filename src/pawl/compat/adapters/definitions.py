@@ -1,5 +1,7 @@
-"""A CustomResourceDefinition as a scan and an inventory read it: without its schemas, which may be
-a megabyte."""
+"""The CustomResourceDefinition fields that `pawl scan` and `pawl inventory` decode.
+
+The OpenAPI schemas are omitted, because they can be a megabyte in size.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ from pawl.workloads.object_parts import Api, MetaPart
 from pawl.workloads.objects import HookClientPart
 
 FEW = {"limit": "20"}
-"""Objects of one page: the API server sends the schemas all the same."""
+"""CRDs are listed in small pages, because the API server always includes their schemas."""
 
 
 class ManagedEntry(Api, frozen=True, kw_only=True):

@@ -1,4 +1,7 @@
-"""A scrape endpoint: GET /metrics and /healthz, nothing else, one request a connection."""
+"""A minimal HTTP server for Prometheus that serves /metrics and /healthz.
+
+Each connection handles a single request.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,17 @@ from pawl.model.exposition import CONTENT_TYPE
 
 SECONDS = 5.0
 MOST = 8_192
-"""Bytes of a request's head; a scrape's is a few hundred."""
+"""Size limit for the request headers. A Prometheus scrape sends a few hundred bytes."""
 AT_ONCE = 16
 
 
 class MetricsServer:
-    """`listen` is "127.0.0.1:9464" (port 0: any); `body` makes the page when it is asked for."""
+    """Serves the metrics endpoint of `pawl watch`.
+
+    Args:
+        listen: The listen address, such as "127.0.0.1:9464". Port 0 selects a free port.
+        body: Renders the metrics. It is called for each scrape.
+    """
 
     def __init__(self, listen: str, body: Callable[[], str]) -> None:
         parts = urlsplit(f"//{listen}")
@@ -29,22 +37,22 @@ class MetricsServer:
 
     @property
     def address(self) -> str:
-        """Where it listens, once it does."""
+        """The address that the server listens on, or "" if the server has not been started."""
         if self._server is None or not self._server.sockets:
             return ""
         host, port = self._server.sockets[0].getsockname()[:2]
         return with_port(host, port)
 
     async def open(self) -> None:
-        """Start to listen; raise ConfigError if the address is not available."""
+        """Start listening. Raises ConfigError if the address is not available."""
         try:
             self._server = await asyncio.start_server(
                 self._serve, self._host, self._port, limit=MOST
             )
         except OSError as error:
-            where = f"{self._host}:{self._port}"
+            address = f"{self._host}:{self._port}"
             raise ConfigError(
-                "watch.listen", [f"{where} cannot be listened on: {error.strerror or error}"]
+                "watch.listen", [f"cannot listen on {address}: {error.strerror or error}"]
             ) from error
 
     async def aclose(self) -> None:
@@ -78,18 +86,18 @@ class MetricsServer:
             return _response("405 Method Not Allowed", "only GET is served here\n", head=False)
         match path:
             case b"/metrics":
-                status, body, kind = "200 OK", self._body(), CONTENT_TYPE
+                status, body, content_type = "200 OK", self._body(), CONTENT_TYPE
             case b"/healthz":
-                status, body, kind = "200 OK", "ok\n", "text/plain"
+                status, body, content_type = "200 OK", "ok\n", "text/plain"
             case _:
-                status, body, kind = "404 Not Found", "see /metrics\n", "text/plain"
-        return _response(status, body, kind, head=method == b"HEAD")
+                status, body, content_type = "404 Not Found", "see /metrics\n", "text/plain"
+        return _response(status, body, content_type, head=method == b"HEAD")
 
 
 def _response(status: str, body: str, kind: str = "text/plain", *, head: bool) -> bytes:
     data = body.encode()
-    top = (
+    headers = (
         f"HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {len(data)}\r\n"
         "Connection: close\r\nX-Content-Type-Options: nosniff\r\n\r\n"
     )
-    return top.encode() + (b"" if head else data)
+    return headers.encode() + (b"" if head else data)

@@ -1,1 +1,1 @@
-"""The looks of `pawl.compat` at a live cluster, for commands and plans."""
+"""Run the compatibility checks against a live cluster, for CLI commands and for planning."""

@@ -1,4 +1,4 @@
-"""A cluster without a pawl.yaml: what its API alone shows, by a kubeconfig."""
+"""Access a cluster with only a kubeconfig, without a pawl.yaml."""
 
 from __future__ import annotations
 
@@ -22,8 +22,10 @@ from pawl.ports.clock import Clock
 
 
 class ApiOnly:
-    """A cluster as its API alone shows it, for a scan without pawl.yaml: no hosts, and the API
-    servers' addresses as they announce them."""
+    """A cluster that is accessed only through the Kubernetes API, for scans without a pawl.yaml.
+
+    Hosts are not accessible, and the API servers are reached at their advertised addresses.
+    """
 
     def __init__(self, client: KubeClient, config: Config) -> None:
         self.client = client
@@ -31,11 +33,11 @@ class ApiOnly:
         self.clock: Clock = SystemClock()
 
     async def observe(self) -> ClusterState:
-        """Return what the API tells of the cluster; raise `Unreachable` if there is no API."""
+        """Read the cluster state from the API. Raises `Unreachable` if the API does not respond."""
         return await state_of(self.client, self.config.cluster, self.clock)
 
     async def uses(self) -> tuple[HostUse, ...]:
-        """There are no hosts without a pawl.yaml."""
+        """Return no host configuration, because host access requires a pawl.yaml."""
         return ()
 
     def scan_source(
@@ -58,12 +60,13 @@ class ApiOnly:
 async def open_cluster(
     config: Path | None, kubeconfig: Path | None
 ) -> AsyncIterator[wiring.Session | ApiOnly]:
-    """Yield the cluster of pawl.yaml, or of `kubeconfig` alone.
+    """Connect to the cluster that pawl.yaml describes, or to the one in `kubeconfig`.
 
-    Raises ConfigError if both are given, or neither exists.
+    Raises:
+        ConfigError: Both files are given, or neither exists.
     """
     if config is not None and kubeconfig is not None:
-        raise ConfigError("--config and --kubeconfig", ["give one of them, not both"])
+        raise ConfigError("--config and --kubeconfig", ["these options are mutually exclusive"])
     async with AsyncExitStack() as stack:
         if kubeconfig is not None:
             yield await stack.enter_async_context(open_kubeconfig(kubeconfig))
@@ -73,14 +76,14 @@ async def open_cluster(
         except ConfigError as error:
             if config is not None:
                 raise
-            other = "or give --kubeconfig FILE: the API alone is read, without any pawl.yaml"
-            raise ConfigError(error.where, [*error.problems, other]) from error
+            hint = "or pass --kubeconfig FILE to read only the Kubernetes API, without a pawl.yaml"
+            raise ConfigError(error.where, [*error.problems, hint]) from error
         yield session
 
 
 @asynccontextmanager
 async def open_kubeconfig(kubeconfig: Path) -> AsyncIterator[ApiOnly]:
-    """Yield the cluster of a kubeconfig's current context."""
+    """Connect to the cluster of a kubeconfig's current context."""
     client = KubeClient(kubeconfig, "", wiring.LIST_SECONDS)
     config = Config(
         cluster=str(kubeconfig),

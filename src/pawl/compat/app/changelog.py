@@ -1,4 +1,4 @@
-"""Read the release notes between two versions: upstream's CHANGELOG files, or what is shipped."""
+"""Read the release notes between two versions from upstream CHANGELOG files or the release data."""
 
 from __future__ import annotations
 
@@ -14,18 +14,27 @@ from pawl.model.version import Minor, Version, minor_of
 
 
 class Notes(NamedTuple):
+    """The release notes for a version range, and the sources they were loaded from."""
+
     items: tuple[Item, ...]
     read: tuple[str, ...]
-    """Where they were found."""
+    """The files or URLs that were read."""
     unread: tuple[str, ...]
-    """What was not read, and why; of these minors only the urgent notes are known."""
+    """An error for each changelog that is missing or outdated. Only the urgent notes in the release
+    data are available for those minor versions."""
 
 
 def notes_between(since: str, to: str, source: str = "", *, refresh: bool = False) -> Notes:
-    """Return the notes that hold after `since` and up to `to`, minors or releases.
+    """Return the release notes after version `since`, up to and including version `to`.
 
-    `source` is a file, a directory or a URL; without it the cache is read, or with `refresh` filled
-    anew. Raises ConfigError for versions between which there is no way.
+    Args:
+        since: A minor version or a patch release.
+        to: A minor version or a patch release.
+        source: A file, directory or URL with the changelogs. Defaults to the cache.
+        refresh: Download the changelogs again instead of using the cache.
+
+    Raises:
+        ConfigError: The versions do not form a valid upgrade range.
     """
     first, last = _bounds(since, to)
     texts, read, unread, missing = [], [], [], set()
@@ -34,27 +43,31 @@ def notes_between(since: str, to: str, source: str = "", *, refresh: bool = Fals
         try:
             text, where = changelogs.read(str(minor), source, refresh=refresh)
         except Unreachable as error:
-            # The notes of the minor one is on matter only for its later patches.
+            # The starting minor's changelog is only needed when starting from a specific patch.
             if number > first.minor or since.count(".") == 2:
                 unread.append(str(error))
                 missing.add(minor)
             continue
         if release := lacking(text, first, last, minor):
             unread.append(
-                f"{where} holds no notes of {release}: it is older (--refresh reads it anew)"
+                f"{where} is outdated and has no notes for {release}; update it with --refresh"
             )
             missing.add(minor)
         texts.append(text)
         read.append(where)
     items = between(texts, first, last)
-    have = {i.id for i in items}
-    known = urgent(shipped(), first, last).items
-    items += tuple(i for i in known if minor_of(i.version) in missing and i.id not in have)
+    loaded_ids = {i.id for i in items}
+    built_in = urgent(shipped(), first, last).items
+    items += tuple(i for i in built_in if minor_of(i.version) in missing and i.id not in loaded_ids)
     return Notes(items, tuple(read), tuple(unread))
 
 
 def _bounds(since: str, to: str) -> tuple[Version, Version]:
-    """Return both versions, with a minor's newest patch for a minor; may raise ConfigError."""
+    """Parse both ends of a version range, treating a minor version as its latest patch.
+
+    Raises:
+        ConfigError: A version is invalid, or the range is empty or spans major versions.
+    """
 
     def version(text: str) -> Version:
         if text.lstrip("v").count(".") == 1:
@@ -67,8 +80,8 @@ def _bounds(since: str, to: str) -> tuple[Version, Version]:
     except ValueError as error:
         raise ConfigError("pawl changelog", [str(error)]) from error
     if not first < last:
-        newest = " (its newest patch)" if first.patch == NEWEST_PATCH else ""
-        raise ConfigError("pawl changelog", [f"{to} is not after {since}{newest}"])
+        newest = " (its latest patch)" if first.patch == NEWEST_PATCH else ""
+        raise ConfigError("pawl changelog", [f"{to} is not newer than {since}{newest}"])
     if first.major != last.major:
-        raise ConfigError("pawl changelog", [f"{to} is of another major version than {since}"])
+        raise ConfigError("pawl changelog", [f"{to} and {since} have different major versions"])
     return first, last

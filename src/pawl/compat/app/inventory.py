@@ -1,4 +1,4 @@
-"""Take the inventory of one cluster: what depends on its API, and whether it goes along."""
+"""List a cluster's API clients and add-ons, and check their compatibility with an upgrade."""
 
 from __future__ import annotations
 
@@ -29,17 +29,23 @@ async def take_inventory(
     addons: Sequence[Path] = (),
     logs: AuditLogs,
 ) -> Inventory:
-    """Return what depends on the API, judged for each hop to the minor `to` ("": the next one).
+    """List the cluster's API clients and evaluate them for each minor upgrade up to `to`.
 
-    `state` tells where audit logs and programs are; without it they are left out. `addons` are more
-    rows for the add-on tables than those of pawl.yaml. Raises ConfigError for a target that the
-    tables do not know.
+    Args:
+        state: Used to locate audit logs and binaries on the hosts. If None, hosts are skipped.
+        to: The target minor version. Defaults to the next minor.
+        addons: Files with add-on compatibility data, in addition to those in pawl.yaml.
+
+    Raises:
+        ConfigError: The release data does not cover the target.
     """
     config = cluster.config
-    tables, known = tables_of(config), addon_table((*config.findings.addons, *addons))
+    release_data, known_addons = tables_of(config), addon_table((*config.findings.addons, *addons))
     facts = await cluster.inventory_source(state, logs).read()
-    target = to or next_minor(facts, tables)
-    found = take(facts, to=target, knowledge=tables, ownership=owners, addons=known)
+    target = to or next_minor(facts, release_data)
+    inventory = take(
+        facts, to=target, knowledge=release_data, ownership=owners, addons=known_addons
+    )
     today = iso_date(cluster.clock.now())
-    findings, _ = accept.apply(found.findings, waivers.of_inventory, today)
-    return replace(found, findings=findings)
+    findings, _ = accept.apply(inventory.findings, waivers.of_inventory, today)
+    return replace(inventory, findings=findings)

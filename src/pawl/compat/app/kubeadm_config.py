@@ -1,5 +1,8 @@
-"""The configuration that kubeadm keeps in the cluster. `kubeadm upgrade` reads it in the middle of
-a run, so it is judged for every plan that comes to that."""
+"""Check the ClusterConfiguration in the kubeadm-config ConfigMap.
+
+`kubeadm upgrade` reads this configuration in the middle of a run, so it is validated for every plan
+that runs that command.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from pawl.rules.kubeadm_manifests import KubeadmConfig
 
 KIND = "ClusterConfiguration"
 OWN = ("apiVersion", "kind", "featureGates")
-"""What kubeadm itself may refuse. The flags of other components are the scan's matter."""
+"""The keys that kubeadm itself validates. The scan checks the flags of other components."""
 
 _PLACES = {
     "kube-apiserver": ("apiServer",),
@@ -26,21 +29,23 @@ _PLACES = {
     "kube-scheduler": ("scheduler",),
     "etcd": ("etcd", "local"),
 }
-"""Where each component's `extraArgs` are."""
+"""The path to each component's `extraArgs` in the ClusterConfiguration."""
 
 
 def parsed(text: str) -> KubeadmConfig | None:
-    """Return what it says of the control plane's flags; None where the text holds no such
-    configuration."""
-    found = (d for d in documents_in(Node(text, 0)) if d.text("kind") == KIND)
-    return next(map(_config, found), None)
+    """Parse the control plane settings from kubeadm's YAML.
+
+    Returns None if the text contains no ClusterConfiguration.
+    """
+    documents = (d for d in documents_in(Node(text, 0)) if d.text("kind") == KIND)
+    return next(map(_config, documents), None)
 
 
 def _config(document: Node) -> KubeadmConfig:
-    extra = {c: _arguments(document.get(*at, "extraArgs")) for c, at in _PLACES.items()}
+    extra = {c: _arguments(document.get(*path, "extraArgs")) for c, path in _PLACES.items()}
     external = document.get("etcd", "external", "endpoints")
     servers = ",".join(str(url.value) for url in external.items()) if external else ""
-    told = {
+    settings = {
         "certificates": document.text("certificatesDir"),
         "cluster_name": document.text("clusterName"),
         "dns_domain": document.text("networking", "dnsDomain"),
@@ -49,12 +54,12 @@ def _config(document: Node) -> KubeadmConfig:
         "etcd_servers": servers or value_of(extra["etcd"], "--advertise-client-urls"),
         "etcd_image_tag": document.text("etcd", "local", "imageTag"),
     }
-    given = {name: value for name, value in told.items() if value}
+    given = {name: value for name, value in settings.items() if value}
     return KubeadmConfig(extra_args=extra, external_etcd=bool(servers), **given)
 
 
 def _arguments(node: Node | None) -> tuple[str, ...]:
-    """Return `extraArgs` as flags: a map until v1beta3, then a list of names and values."""
+    """Convert `extraArgs` to flags. It is a map up to v1beta3, and a name/value list afterward."""
     if node is None:
         return ()
     if isinstance(node.value, dict):
@@ -66,21 +71,21 @@ def _arguments(node: Node | None) -> tuple[str, ...]:
 
 
 def lost(text: str) -> Iterator[Finding]:
-    """Yield a finding where the text holds no such configuration."""
+    """Yield a finding if kubeadm's YAML contains no ClusterConfiguration."""
     if all(document.text("kind") != KIND for document in documents_in(Node(text, 0))):
         yield finding(
             "H014",
             "ConfigMap kube-system/kubeadm-config",
-            f"holds no {KIND}, and `kubeadm upgrade` needs it.",
-            "Write it anew on a control plane: kubeadm init phase upload-config kubeadm --config "
-            "FILE, with the settings that its static pods have.",
+            f"contains no {KIND}, which `kubeadm upgrade` requires.",
+            "Recreate it on a control plane node with the settings of that node's static pods: "
+            "kubeadm init phase upload-config kubeadm --config FILE.",
         )
 
 
 def judged(text: str, knowledge: Knowledge, minor: str) -> Iterator[LintFinding]:
-    """Yield what the kubeadm of a minor refuses in it, in the words of the scan."""
+    """Yield a lint finding for each setting that kubeadm rejects at the given minor version."""
     rule = Components(knowledge, minor)
     for document in documents_in(Node(text, 0)):
-        own = Node({key: node for key in OWN if (node := document.get(key))}, document.line)
-        api, kind = own.text("apiVersion"), own.text("kind")
-        yield from rule.findings(ObjectInfo(own, KUBEADM_CONFIG, api, kind))
+        subset = Node({key: node for key in OWN if (node := document.get(key))}, document.line)
+        api, kind = subset.text("apiVersion"), subset.text("kind")
+        yield from rule.findings(ObjectInfo(subset, KUBEADM_CONFIG, api, kind))

@@ -1,7 +1,7 @@
-"""What `pawl plan` finds out before it plans: hosts, binaries, release notes, scan, inventory.
+"""Collect the preflight data for `pawl plan`: hosts, binaries, release notes, scan and inventory.
 
-All of it is reading. What fails is named by the part that failed and becomes a finding; what was
-left out, by an option or by a setting, is named in the plan.
+All checks are read-only. A data source that fails becomes a finding. Checks that an option or a
+setting skips are listed in the plan.
 """
 
 from __future__ import annotations
@@ -50,47 +50,55 @@ if TYPE_CHECKING:
     from pawl.ports.hosts import Runtime
 
 LOOKS = ("scan", "hosts", "binaries", "changelog", "inventory")
-NOT_HERE = "it is neither on the hosts nor in the cache of this machine"
+NOT_HERE = "the binary is neither staged on the hosts nor in the local cache"
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
+    """The preflight data for a plan, and the flags that the target binaries rejected."""
+
     evidence: PlanEvidence
     complaints: tuple[FlagComplaint, ...] = ()
 
 
 class Looked(Tools, Scanned, Inventoried, Protocol):
-    """What a look needs of a cluster, beside what the engine works with."""
+    """The cluster access that preflight checks need in addition to the engine's adapters."""
 
     @property
     def oracle(self) -> Oracle: ...
 
     async def readings(self) -> tuple[Reading, ...]:
-        """Return what all hosts have in use."""
+        """Read the component flags and configuration files in use on all hosts."""
         ...
 
     async def api_facts(self) -> ApiFacts:
-        """Return what single release notes ask the API for."""
+        """Read the API data that is needed to decide whether specific release notes apply."""
         ...
 
 
 @dataclass
 class Look:
-    """Looks at one cluster for one plan. `left_out` maps a look to the reason."""
+    """Collects the preflight data for one plan. `left_out` maps skipped checks to the reason."""
 
     session: Looked
     knowledge: Knowledge
     left_out: Mapping[str, str] = field(default_factory=dict)
     lint_waivers: tuple[LintWaiver, ...] = ()
-    """Waivers by rule, for what the scan finds."""
+    """Rule-based waivers, which apply to scan findings."""
     _seen: tuple[tuple[Reading, ...], PlanEvidence] | None = field(default=None, init=False)
 
     async def __call__(
         self, state: ClusterState, target: Target, releases: Mapping[str, str]
     ) -> Found:
-        """`releases` says which release a minor in between means, for the binaries to ask.
+        """Run the preflight checks for an upgrade to `target`.
 
-        A second call, when the binaries are there, asks them alone: the cluster is read once."""
+        Cluster data is read once and cached. A second call, made after the binaries have been
+        downloaded, only repeats the flag validation.
+
+        Args:
+            releases: Maps each intermediate minor version to the release whose binaries validate
+                the flags.
+        """
         if not target.kubernetes:
             return Found(PlanEvidence(), await self._staged(state, target, ()))
         if self._seen is None:
@@ -98,39 +106,41 @@ class Look:
             self._seen = readings, await self._read(state, target, readings)
         readings, evidence = self._seen
         staged = await self._staged(state, target, readings)
-        asked, not_asked, said = await self._binaries(
+        validated, not_validated, rejections = await self._binaries(
             readings, target, passed(state, target, releases)
         )
         return Found(
-            replace(evidence, asked=asked, not_asked=not_asked),
-            tuple(dict.fromkeys((*staged, *said))),
+            replace(evidence, asked=validated, not_asked=not_validated),
+            tuple(dict.fromkeys((*staged, *rejections))),
         )
 
     async def _read(
         self, state: ClusterState, target: Target, readings: Sequence[Reading]
     ) -> PlanEvidence:
-        """Return all that is found out without the target's binaries."""
+        """Collect the preflight data that does not require the target binaries."""
         uses = tuple(r.use for r in readings)
-        shipped = urgent(self.knowledge, oldest(state, target), Version.parse(target.kubernetes))
-        items, missing, newer = self._with_cached(shipped, state, target)
+        built_in = urgent(self.knowledge, oldest(state, target), Version.parse(target.kubernetes))
+        items, missing, newer = self._with_cached(built_in, state, target)
         api = await self.session.api_facts() if items else ApiFacts()
         in_use = uses if "hosts" not in self.left_out else None
         notes = judged(items, Facts(state, None, in_use, api), self.knowledge, self._acknowledged())
-        wanted = "changelog" not in self.left_out
-        moves = await self._moves(state, target)  # before the scan: it needs values of ConfigMaps
+        include_notes = "changelog" not in self.left_out
+        # must run before the scan, because it needs ConfigMap values
+        moves = await self._moves(state, target)
         scan, scan_unread, kubeadm = await self._scan(state, target)
         addons, addons_unread = await self._inventory(state, target)
         return PlanEvidence(
             uses=uses,
-            notes=notes if wanted else (),
+            notes=notes if include_notes else (),
             notes_unread=tuple(
-                f"The notes of Kubernetes {minor} are not known."
-                for minor in (missing if wanted else ())
+                f"The release notes for Kubernetes {minor} are not available."
+                for minor in (missing if include_notes else ())
                 if self.knowledge.known(minor)  # otherwise PAWL-K003 or PAWL-K007 reports it
             ),
             notes_newer=tuple(
-                f"The notes of {span} are newer than what is shipped and were not read."
-                for span in (newer if wanted else ())
+                f"The release notes for {span} are newer than the release data and were not "
+                "checked."
+                for span in (newer if include_notes else ())
             ),
             moves=moves,
             scan=scan,
@@ -146,7 +156,7 @@ class Look:
         )
 
     async def _moves(self, state: ClusterState, target: Target) -> DrainForecast | None:
-        """Predict what draining the nodes will need; where facts are unread, say which."""
+        """Predict how the node drains will go, and report any workload data that is unavailable."""
         if not nodes_to_drain(state, target):
             return None
         try:
@@ -161,37 +171,45 @@ class Look:
     async def _scan(
         self, state: ClusterState, target: Target
     ) -> tuple[tuple[Finding, ...], tuple[Unread, ...], KubeadmConfig | None]:
-        """Scan what the API's objects, managers, releases and clients use, for this target. Where
-        that is left out, kubeadm's configuration is judged alone; it is returned too."""
+        """Scan objects, field managers, Helm releases and API clients for the target version.
+
+        If the scan is skipped, only the kubeadm configuration is checked.
+
+        Returns:
+            The findings, the sources that could not be read, and the parsed kubeadm configuration.
+        """
         minor = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
         if minor is None:
-            return (), (), None  # an unknown minor is a finding of its own
+            return (), (), None  # an unknown minor version is reported separately
         from pawl.compat.app import kubeadm_config
         from pawl.compat.app.scanning import scanned
         from pawl.compat.scan.rules import plan_findings, plan_unread
 
-        lost: tuple[Finding, ...] = ()
-        found: tuple[LintFinding, ...] = ()
+        missing_config: tuple[Finding, ...] = ()
+        findings: tuple[LintFinding, ...] = ()
         unread: tuple[Unread, ...] = ()
-        kept: KubeadmConfig | None = None
-        by_kubeadm = self.session.config.layout.kind == "kubeadm"
+        parsed_config: KubeadmConfig | None = None
+        uses_kubeadm = self.session.config.layout.kind == "kubeadm"
         try:
-            if by_kubeadm and "kubelet" in parts(target):
+            if uses_kubeadm and "kubelet" in parts(target):
                 text = await self.session.kube.kubeadm_config()
-                lost, kept = tuple(kubeadm_config.lost(text)), kubeadm_config.parsed(text)
-                found = tuple(kubeadm_config.judged(text, self.knowledge, minor))
+                missing_config, parsed_config = (
+                    tuple(kubeadm_config.lost(text)),
+                    kubeadm_config.parsed(text),
+                )
+                findings = tuple(kubeadm_config.judged(text, self.knowledge, minor))
             if "scan" not in self.left_out:
                 report = await scanned(self.session, state, self.knowledge, minor)
-                found, unread = report.findings, plan_unread(report)
+                findings, unread = report.findings, plan_unread(report)
         except (StepFailed, Unreachable) as error:
             return (), (Unread(source="the API", why=str(error)),), None
-        found = accept.mark(found, self.lint_waivers, iso_date(state.taken_at))[0]
-        return (*lost, *plan_findings(found)), unread, kept
+        findings = accept.mark(findings, self.lint_waivers, iso_date(state.taken_at))[0]
+        return (*missing_config, *plan_findings(findings)), unread, parsed_config
 
     async def _inventory(
         self, state: ClusterState, target: Target
     ) -> tuple[tuple[Finding, ...], tuple[Unread, ...]]:
-        """Check whether the installed add-ons work with each hop to this target."""
+        """Check that the installed add-ons support each minor version on the way to the target."""
         covered = self.knowledge.covered_up_to(str(Minor.parse(target.kubernetes)))
         if "inventory" in self.left_out or covered is None:
             return (), ()
@@ -207,15 +225,15 @@ class Look:
         facts = as_upgraded(facts, state, target, self.session.config)
         span = skew.api_range(state)
         start = min(span[0], minor) if span else minor
-        found = take(
+        inventory = take(
             facts, to=str(minor), knowledge=self.knowledge, addons=addons, start=str(start)
         )
-        return plan_findings(found), found.unread
+        return plan_findings(inventory), inventory.unread
 
     async def _staged(
         self, state: ClusterState, target: Target, readings: Sequence[Reading]
     ) -> tuple[FlagComplaint, ...]:
-        found = await ask_staged(state, target, self.session.runtime)
+        rejections = await ask_staged(state, target, self.session.runtime)
         uses = {r.use.host: r.use for r in readings}
         return tuple(
             FlagComplaint(
@@ -225,7 +243,7 @@ class Look:
                 c.complaint,
                 blame(uses[c.host], c.component, c.complaint) if c.host in uses else "",
             )
-            for c in found
+            for c in rejections
         )
 
     async def _binaries(
@@ -233,18 +251,18 @@ class Look:
     ) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagComplaint, ...]]:
         if "binaries" in self.left_out or not readings:
             return (), (), ()
-        wanted = [
+        binaries = [
             (component, version)
             for version in versions
             for component in parts(target)
             if any(component in r.use.components for r in readings)
         ]
-        return await ask(self.session.oracle, readings, wanted, target.kubernetes)
+        return await ask(self.session.oracle, readings, binaries, target.kubernetes)
 
     def _with_cached(
         self, shipped: Shipped, state: ClusterState, target: Target
     ) -> tuple[tuple[Item, ...], tuple[str, ...], tuple[str, ...]]:
-        """Add the release notes that the table lacks from CHANGELOG files in the cache.
+        """Add the release notes that the release data lacks, using cached CHANGELOG files.
 
         Returns:
             The notes, and the remaining gaps as in `Shipped.missing` and `Shipped.newer`.
@@ -279,16 +297,19 @@ class Look:
 def as_upgraded(
     facts: InventoryFacts, state: ClusterState, target: Target, config: Config
 ) -> InventoryFacts:
-    """Return the facts with the releases of add-ons that the plan installs before the first hop."""
-    new = {
-        own.workload: own.release
-        for own in going_along(target, config)
-        if own.when == "before" and behind(own, state)
+    """Return the inventory facts as they will be after the plan's initial add-on upgrades.
+
+    These are the add-on upgrades that run before the first Kubernetes minor upgrade.
+    """
+    new_releases = {
+        addon.workload: addon.release
+        for addon in going_along(target, config)
+        if addon.when == "before" and behind(addon, state)
     }
 
     def upgraded(w: WorkloadFact) -> WorkloadFact:
         workload = f"{w.namespace}/{w.kind}/{w.name}"
-        release = new.get(workload)
+        release = new_releases.get(workload)
         if release is None:
             return w
         old = release_of(state.add_on(workload))
@@ -304,7 +325,7 @@ def as_upgraded(
 
 
 def parts(target: Target) -> tuple[str, ...]:
-    """Return the components that the plan takes to a new release."""
+    """Return the Kubernetes components that the plan upgrades."""
     only = target.only
     return (CONTROL_PLANE if not only or "control-plane" in only else ()) + (
         WORKER if not only or "nodes" in only else ()
@@ -312,7 +333,10 @@ def parts(target: Target) -> tuple[str, ...]:
 
 
 def oldest(state: ClusterState, target: Target) -> Version:
-    """Return the oldest running release among what the plan changes: its notes start there."""
+    """Return the oldest running version of the components to upgrade.
+
+    The relevant release notes start at this version.
+    """
     running = [v for a in state.api_servers if (v := a.version)]
     if not target.only or "nodes" in target.only:
         running += [v for n in state.nodes if (v := n.kubelet)]
@@ -321,45 +345,53 @@ def oldest(state: ClusterState, target: Target) -> Version:
 
 
 def passed(state: ClusterState, target: Target, releases: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the releases that the control plane passes: one for each minor, then the target."""
+    """Return the releases that the control plane goes through: one per minor, then the target."""
     to = Version.parse(target.kubernetes)
     minor = oldest(state, target).minor_line + 1
-    found: list[str] = []
+    intermediate: list[str] = []
     while minor < to.minor_line:
         if release := releases.get(str(minor)):
-            found.append(release)
+            intermediate.append(release)
         minor = minor + 1
-    return (*found, str(to))
+    return (*intermediate, str(to))
 
 
 async def ask(
     oracle: Oracle, readings: Sequence[Reading], wanted: Iterable[tuple[str, str]], target: str
 ) -> tuple[tuple[str, ...], tuple[Unread, ...], tuple[FlagComplaint, ...]]:
-    """(asked, not asked, complaints). Of releases on the way those at hand are asked; that one of
-    the target is not at hand is told."""
-    asked: list[str] = []
-    missing: list[Unread] = []
-    said: list[FlagComplaint] = []
+    """Validate the hosts' flags against locally available binaries.
 
-    async def one(component: str, version: str) -> None:
+    A missing binary is only reported for the target version, not for intermediate versions.
+
+    Args:
+        wanted: The (component, version) pairs to validate against.
+
+    Returns:
+        The binaries that were run, those that could not be run, and the rejected flags.
+    """
+    validated: list[str] = []
+    missing: list[Unread] = []
+    rejections: list[FlagComplaint] = []
+
+    async def validate(component: str, version: str) -> None:
         try:
             answer = await oracle.ask(readings, component, version)
         except Unreachable as error:
             missing.append(Unread(source=f"{component} {version}", why=str(error)))
             return
         if answer is not None:
-            asked.append(f"{component} {version}")
-            said.extend(answer)
+            validated.append(f"{component} {version}")
+            rejections.extend(answer)
         elif version == target:
             missing.append(Unread(source=f"{component} {version}", why=NOT_HERE))
 
     async with anyio.create_task_group() as group:
         for component, version in wanted:
-            group.start_soon(one, component, version)
+            group.start_soon(validate, component, version)
     return (
-        tuple(sorted(asked)),
+        tuple(sorted(validated)),
         tuple(sorted(missing, key=lambda m: m.source)),
-        tuple(sorted(said, key=_order)),
+        tuple(sorted(rejections, key=_order)),
     )
 
 
@@ -370,27 +402,28 @@ def _order(complaint: FlagComplaint) -> tuple[str, ...]:
 async def ask_staged(
     state: ClusterState, target: Target, runtime: Runtime
 ) -> tuple[FlagComplaint, ...]:
-    """Ask target binaries on the hosts whether they accept the flags in use.
+    """Check whether the target binaries that are staged on the hosts accept the current flags.
 
-    The run asks again before anything stops, also where there was no answer.
+    Unreachable hosts are skipped, because the run repeats this check before it stops a component.
     """
-    found: list[FlagComplaint] = []
+    rejections: list[FlagComplaint] = []
 
-    async def one(host: str, component: str, version: str, flags: tuple[str, ...]) -> None:
+    async def validate(host: str, component: str, version: str, flags: tuple[str, ...]) -> None:
         with suppress(Unreachable):
             said = await runtime.accepts_flags(host, component, version, flags)
-            found.extend(FlagComplaint(host, component, version, each) for each in said)
+            rejections.extend(FlagComplaint(host, component, version, each) for each in said)
 
     async with anyio.create_task_group() as group:
         for host in state.hosts:
-            for it in host.installed:
-                component = it.component
+            for installed in host.installed:
+                component = installed.component
                 version = target.etcd if component == "etcd" else target.kubernetes
-                # Only what was compared there is run: what else has that name, nobody knows.
-                ready = bool(it.ready.get(version))
-                if host.reachable and version and ready and it.chosen not in ("", version):
-                    in_use = it.flags
+                # Only run binaries verified on the host; any other file with that name is
+                # untrusted.
+                ready = bool(installed.ready.get(version))
+                if host.reachable and version and ready and installed.chosen not in ("", version):
+                    in_use = installed.flags
                     if component == "etcd":
-                        in_use = etcd_flags.for_validation(version, state.members, it)
-                    group.start_soon(one, host.name, component, version, in_use)
-    return tuple(sorted(found, key=_order))
+                        in_use = etcd_flags.for_validation(version, state.members, installed)
+                    group.start_soon(validate, host.name, component, version, in_use)
+    return tuple(sorted(rejections, key=_order))

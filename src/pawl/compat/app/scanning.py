@@ -1,4 +1,4 @@
-"""A scan of one cluster, for every command that wants one."""
+"""Scan a cluster. Shared by `pawl scan`, `pawl plan` and `pawl watch`."""
 
 from __future__ import annotations
 
@@ -27,11 +27,12 @@ from pawl.ports.clock import Clock
 
 DEFAULT_LOGS = AuditLogs()
 ELSEWHERE = ("etcd", "load balancer", "machines")
-"""Sources of an observation that a scan does not need: that one was not read is not its matter."""
+"""Cluster state sources that a scan does not need, so it does not report when they are unavailable.
+"""
 
 
 class Live(Scanned, Protocol):
-    """What a scan by itself needs more."""
+    """The additional cluster access that a standalone scan needs."""
 
     @property
     def clock(self) -> Clock: ...
@@ -47,12 +48,14 @@ async def scan_live(
     waivers: Path | None = None,
     logs: AuditLogs = DEFAULT_LOGS,
 ) -> Report:
-    """Scan the cluster as it is now for minor `to` ("": the next one), and apply the waivers: those
-    of the file `waivers`, else of pawl.yaml's own where that is there.
+    """Observe the cluster, scan it for a target version, and apply waivers to the report.
 
-    `corrections` are more rows for the tables.
+    Args:
+        to: The target minor version. Defaults to the next minor.
+        corrections: Files with corrections to the release data.
+        waivers: The waivers file. Defaults to the file named in pawl.yaml, if it exists.
     """
-    accepted = waivers_of(waivers, Path(cluster.config.findings.waivers))
+    rule_waivers = waivers_of(waivers, Path(cluster.config.findings.waivers))
     report = await scanned(
         cluster,
         await cluster.observe(),
@@ -61,11 +64,11 @@ async def scan_live(
         logs=logs,
         uses=await cluster.uses(),
     )
-    return waive.apply(report, accepted, iso_date(cluster.clock.now()))
+    return waive.apply(report, rule_waivers, iso_date(cluster.clock.now()))
 
 
 def waivers_of(given: Path | None, own: Path) -> tuple[Waiver, ...]:
-    """Return the waivers by rule of the file that was `given`, else of `own`, if that is there."""
+    """Load the rule-based waivers from `given`, or else from `own` if that file exists."""
     from pawl.adapters.yaml_file import read
 
     file = given or (own if own.is_file() else None)
@@ -73,7 +76,7 @@ def waivers_of(given: Path | None, own: Path) -> tuple[Waiver, ...]:
 
 
 async def scan(source: ScanSource, collector: Collector) -> Report:
-    """Read everything and judge it. What could not be read stands in the report's `not_read`."""
+    """Read and evaluate all scan facts. The report lists unavailable sources in `not_read`."""
     await source.read(collector.add)
     return collector.report()
 
@@ -87,12 +90,14 @@ async def scanned(
     logs: AuditLogs = DEFAULT_LOGS,
     uses: Sequence[HostUse] = (),
 ) -> Report:
-    """Scan the cluster of which `state` is a fresh observation, for minor `to` ("": the next one).
+    """Scan a cluster whose current state has already been observed.
 
-    `uses` is what the hosts have in use, where they were read.
+    Args:
+        to: The target minor version. Defaults to the next minor.
+        uses: The component configuration on each host, if the hosts were read.
 
-    Raises ConfigError for a target that the tables do not know. A plan takes
-    `core.scan.rules.plan_findings` and `plan_unread` of the report.
+    Raises:
+        ConfigError: The release data does not cover the target.
     """
     target = demand_known(tables, to or next_minor(state))
     collector = Collector(
@@ -112,8 +117,8 @@ async def scanned(
 
 
 def next_minor(state: ClusterState) -> str:
-    """Return the minor after that of the oldest API server."""
+    """Return the minor version that follows the oldest API server's version."""
     minors = [Version.parse(a.version).minor_line for a in state.api_servers if a.version]
     if not minors:
-        raise Unreachable("no API server told its version: say the target with --to")
+        raise Unreachable("no API server reported its version; specify the target with --to")
     return str(min(minors) + 1)

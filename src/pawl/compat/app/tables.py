@@ -1,5 +1,4 @@
-"""The tables that a cluster is judged by, with what a user's own files correct in them: one answer
-for every command."""
+"""Load the release data and apply the user's corrections, in the same way for every command."""
 
 from __future__ import annotations
 
@@ -19,28 +18,35 @@ if TYPE_CHECKING:
 
 
 def knowledge(paths: tuple[Path, ...]) -> Knowledge:
-    """Return the shipped tables, with the corrections in `paths` merged in their order.
+    """Return the release data with the correction files in `paths` applied in order.
 
-    Raises ConfigError for a file that is missing or invalid.
+    Raises:
+        ConfigError: A file is missing or invalid.
     """
     if not paths:
         return shipped()
     merged = Corrections()
     for path in paths:
-        one = corrections(read(path), str(path))
-        both = ((name, (*rows, *getattr(one, name))) for name, rows in asdict(merged).items())
-        merged = Corrections(**dict(both))
+        loaded = corrections(read(path), str(path))
+        combined = (
+            (name, (*rows, *getattr(loaded, name))) for name, rows in asdict(merged).items()
+        )
+        merged = Corrections(**dict(combined))
     return Knowledge(merged)
 
 
 def tables_of(config: Config, given: Sequence[Path] = ()) -> Knowledge:
-    """Return the shipped tables with the corrections of pawl.yaml, then those `given`."""
-    own = config.findings.corrections
-    return knowledge((*((Path(own),) if own else ()), *given))
+    """Return the release data after applying the corrections in pawl.yaml and `given`."""
+    configured = config.findings.corrections
+    return knowledge((*((Path(configured),) if configured else ()), *given))
 
 
 def addon_table(paths: Iterable[Path | str]) -> tuple[Addon, ...]:
-    """Return the shipped add-ons with those of the files; may raise ConfigError."""
+    """Return the built-in add-on compatibility table merged with the given files.
+
+    Raises:
+        ConfigError: A file is missing or invalid.
+    """
     from pawl.compat.inventory import compat
 
     merged = compat.shipped()

@@ -1,4 +1,4 @@
-"""The file of waivers, which every command that finds something shares."""
+"""Load and update the waivers file, which is shared by all commands that report findings."""
 
 from __future__ import annotations
 
@@ -16,14 +16,19 @@ from pawl.rules.checks import CODES
 
 
 class Accepted(NamedTuple):
-    """`by_code` cover what plan and inventory find, `by_rule` what lint and scan find."""
+    """The contents of a waivers file.
+
+    Attributes:
+        by_code: Waivers for the findings of `pawl plan` and `pawl inventory`.
+        by_rule: Waivers for the findings of `pawl lint` and `pawl scan`.
+    """
 
     by_code: tuple[accept.Waiver, ...] = ()
     by_rule: tuple[waive.Waiver, ...] = ()
 
     @property
     def of_inventory(self) -> tuple[accept.Waiver, ...]:
-        """Those that an inventory can use: any other would cover nothing there."""
+        """The waivers whose codes `pawl inventory` can report."""
         return tuple(w for w in self.by_code if w.code in judge.CODES)
 
 
@@ -33,7 +38,7 @@ def known_codes() -> set[str]:
 
 
 def load(path: Path) -> Accepted:
-    """Return the waivers in a file; raise ConfigError with all its mistakes."""
+    """Load a waivers file. Raises ConfigError with a list of all invalid entries."""
     from pawl.adapters.yaml_file import read
 
     data = read(path)
@@ -42,7 +47,7 @@ def load(path: Path) -> Accepted:
 
 
 def load_if_there(path: Path) -> Accepted:
-    """None at all when the file is not there."""
+    """Load a waivers file, or return an empty set if the file does not exist."""
     return load(path) if path.is_file() else Accepted()
 
 

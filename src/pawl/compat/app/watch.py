@@ -1,4 +1,4 @@
-"""What `pawl watch` needs of one cluster: a look at it, the owners, and the watcher itself."""
+"""Set up `pawl watch` for a cluster: the scan function, the ownership file and the watcher."""
 
 from __future__ import annotations
 
@@ -35,22 +35,26 @@ def watcher(
     notifiers: Mapping[str, Notifier],
     say: Callable[[str], None],
 ) -> Watcher:
-    """Return what looks at this cluster, remembers in `history` and tells owners by `notifiers`.
+    """Create a watcher that scans the cluster, records findings and notifies their owners.
 
-    `to` is the minor to go to (default: `watch.to`, else the next one). Raises ConfigError for one
-    that the tables do not know, and for a file of owners that cannot be used, before anything is
-    read.
+    Args:
+        to: The target minor version. Defaults to `watch.to`, or else the next minor.
+        say: Receives log lines.
+
+    Raises:
+        ConfigError: The release data does not cover the target, or the ownership file is invalid.
+            Both are checked before the cluster is read.
     """
     settings = cluster.config.watch
     if target := to or settings.to:
         demand_known(tables_of(cluster.config), target)
-    owners = ownership(settings.owners)
-    owners()
+    load_owners = ownership(settings.owners)
+    load_owners()
     return Watcher(
         look=look_at(cluster, target),
         history=history,
         notifiers=notifiers,
-        ownership=owners,
+        ownership=load_owners,
         clock=cluster.clock,
         settings=Settings(
             cluster=cluster.config.cluster,
@@ -68,10 +72,14 @@ def watcher(
 
 
 def look_at(cluster: Cluster, to: str) -> Callable[[], Awaitable[Round]]:
-    """Return a function that makes one scan and one inventory of the cluster, for the same target
-    ("": the next minor, or the newest that is known), out of one reading of the API."""
+    """Return a function that runs one scan and one inventory, sharing their API list requests.
 
-    async def look() -> Round:
+    Args:
+        to: The target minor version. If empty, the next minor is used, or the newest known minor if
+            the next is unknown.
+    """
+
+    async def run_round() -> Round:
         config = cluster.config
         waivers = accepted(config)
         owners = ownership(config.watch.owners)()
@@ -97,18 +105,21 @@ def look_at(cluster: Cluster, to: str) -> Callable[[], Awaitable[Round]]:
             target=report.target,
         )
 
-    return look
+    return run_round
 
 
 def accepted(config: Config) -> Accepted:
-    """Return the waivers of `watch.waivers`, which must be there, else those that every command
-    takes."""
-    own = config.watch.waivers
-    return load(Path(own)) if own else load_if_there(Path(config.findings.waivers))
+    """Load the waivers from `watch.waivers`, or else from the shared `findings.waivers` file.
+
+    If `watch.waivers` is set, the file must exist.
+    """
+    path = config.watch.waivers
+    return load(Path(path)) if path else load_if_there(Path(config.findings.waivers))
 
 
 def ownership(path: str) -> Callable[[], Ownership]:
-    """Return a function that reads the file of owners anew each time; "" is a file without any."""
+    """Return a function that reloads the ownership file on each call. An empty path means no
+    owners."""
     from pawl.adapters.yaml_file import read
 
     return lambda: decode(read(Path(path)), path) if path else Ownership()

@@ -1,8 +1,8 @@
-"""The loop of `pawl watch`: look, compare, write down, tell, wait.
+"""The main loop of `pawl watch`: scan, compare, record, notify, wait.
 
-A look only reads, so it may be broken off at any time. What follows it may not: a notification that
-was accepted is written down before anything else happens, so that a stop, or a crash a moment
-later, costs at most one repetition of one notification, which carries the same id.
+A scan is read-only and can be canceled at any time. The steps after it are shielded from
+cancellation, and each delivered notification is recorded immediately. A stop or a crash therefore
+causes at most one duplicate notification, which has the same ID as the original.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from pawl.ports.clock import Clock
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """`mail` maps e-mail notifiers to the domains whose addresses they may write to."""
+    """Settings for a watcher. `mail` maps each email notifier to its allowed recipient domains."""
 
     cluster: str
     target: str = ""
@@ -38,8 +38,13 @@ class Settings:
 
 
 class Watcher:
-    """`look` is one scan of the cluster; `ownership` is asked anew for each round, so that the file
-    may change. `say` takes one line for the log."""
+    """Scans a cluster periodically and notifies owners of new findings.
+
+    Args:
+        look: Runs one scan of the cluster.
+        ownership: Loads the ownership file. It is called in each round, so that edits take effect.
+        say: Receives log lines.
+    """
 
     def __init__(
         self,
@@ -58,7 +63,8 @@ class Watcher:
         self.state: State = fold(history.events())
 
     async def run(self, every: float, stop: anyio.Event) -> None:
-        """Look again and again until `stop`; a failed round is recorded, and the next one tried."""
+        """Run a round every `every` seconds until `stop` is set. A failed round does not end the
+        loop."""
         while not stop.is_set():
             async with anyio.create_task_group() as group:
                 group.start_soon(_cancel_at, stop, group.cancel_scope)
@@ -72,21 +78,24 @@ class Watcher:
                 group.cancel_scope.cancel()
 
     async def round(self) -> Round | None:
-        """One look and what follows from it; None when it gave nothing."""
+        """Scan the cluster once, record the changes and send notifications.
+
+        Returns None if the scan failed.
+        """
         started = self._clock.now()
         try:
-            seen = await self._look()
+            result = await self._look()
         except PawlError as error:
             self._write(Failed(at=self._clock.now(), why=str(error)))
-            self._say(f"this look failed: {error}")
+            self._say(f"scan failed: {error}")
             return None
         with anyio.CancelScope(shield=True):
             now = self._clock.now()
-            changed = compare(self.state, seen, now, now - started)
-            self._write(*changed)
-            self._say(_words(self.state, changed, seen))
-            await self._tell(seen.target)
-        return seen
+            events = compare(self.state, result, now, now - started)
+            self._write(*events)
+            self._say(_words(self.state, events, result))
+            await self._tell(result.target)
+        return result
 
     def waiting(self, target: str) -> tuple[FindingsNotification, ...]:
         """Return the notifications that would be sent now."""
@@ -104,11 +113,11 @@ class Watcher:
 
     async def _tell(self, target: str) -> None:
         try:
-            waiting = self.waiting(target)
+            pending = self.waiting(target)
         except PawlError as error:
-            self._say(f"nobody was told: {error}")
+            self._say(f"no notifications were sent: {error}")
             return
-        for notification in waiting:
+        for notification in pending:
             self._write(await self._deliver(notification))
 
     async def _deliver(self, notification: FindingsNotification) -> AnyEvent:
@@ -117,18 +126,20 @@ class Watcher:
             if notifier is None:
                 name = notification.notifier
                 raise Undeliverable(
-                    f"the ownership file names notifier {name}, which pawl.yaml has not"
+                    f"notifier {name} is used in the ownership file but not defined in pawl.yaml"
                 )
             await notifier.send(notification)
         except Undeliverable as error:
-            self._say(f"not told: {error}; the next round tries again")
+            self._say(f"notification failed: {error}; retrying in the next round")
             return Undelivered(
                 at=self._clock.now(),
                 notification=notification.id,
                 route=notification.route,
                 why=str(error),
             )
-        self._say(f"told {notification.owner} by {notification.notifier}: {notification.subject}")
+        self._say(
+            f"notified {notification.owner} via {notification.notifier}: {notification.subject}"
+        )
         return Told(
             at=self._clock.now(),
             notification=notification.id,
@@ -149,13 +160,13 @@ async def _cancel_at(stop: anyio.Event, scope: anyio.CancelScope) -> None:
 
 
 def _words(state: State, changed: tuple[AnyEvent, ...], seen: Round) -> str:
-    times = Counter(type(event).__name__ for event in changed)
+    counts = Counter(type(event).__name__ for event in changed)
     unread = (
-        f"; {counted(len(seen.unread), 'source')} not read, so nothing counts as gone"
+        f"; {counted(len(seen.unread), 'source')} unavailable, so no finding was marked resolved"
         if seen.unread
         else ""
     )
     return (
         f"{counted(len(state.open), 'finding')} open before Kubernetes {seen.target}: "
-        f"{times['Appeared']} new, {times['Gone']} gone{unread}"
+        f"{counts['Appeared']} new, {counts['Gone']} resolved{unread}"
     )

@@ -1,1 +1,1 @@
-"""The commands that a team runs before an upgrade."""
+"""CLI commands for checking compatibility before an upgrade."""

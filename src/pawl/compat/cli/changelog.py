@@ -1,4 +1,4 @@
-"""`pawl changelog`: what between two versions a team must know, judged against this cluster."""
+"""`pawl changelog`: list the release notes between versions and check which ones apply."""
 
 from __future__ import annotations
 
@@ -23,46 +23,52 @@ Output = Literal["markdown", "json", "html"]
 
 
 def changelog(
-    since: Annotated[str, Parameter(help="Where you are: 1.35, or exactly 1.35.3.")],
-    to: Annotated[str, Parameter(help="Where you go: 1.37, or exactly 1.37.2.")],
+    since: Annotated[str, Parameter(help="Current version, such as 1.35 or 1.35.3.")],
+    to: Annotated[str, Parameter(help="Target version, such as 1.37 or 1.37.2.")],
     /,
     *,
     source: Annotated[
-        str, Parameter(help="A file, a directory of CHANGELOG files, or a URL (default: cache).")
+        str,
+        Parameter(help="CHANGELOG file, directory or URL to read (default: the local cache)."),
     ] = "",
-    refresh: Annotated[bool, Parameter(help="Read anew, not from the cache.", negative=())] = False,
+    refresh: Annotated[
+        bool, Parameter(help="Download the changelogs again, ignoring the cache.", negative=())
+    ] = False,
     state: Annotated[
-        Path | None, Parameter(help="Judge against a saved `pawl status -o json`.")
+        Path | None,
+        Parameter(help="Check the notes against saved output of `pawl status -o json`."),
     ] = None,
     config: Annotated[
         Path | None,
         Parameter(
-            name=["--config", "-c"], help="Judge against the live cluster of this pawl.yaml."
+            name=["--config", "-c"],
+            help="Check the notes against the live cluster in this pawl.yaml.",
         ),
     ] = None,
     manifests: Annotated[
         tuple[str, ...],
         MAY_BE_DASH,
         Parameter(
-            help="Files, directories, charts, or - for standard input, with the objects in use; "
-            "repeatable.",
+            help="Check the notes against these manifest files, directories or charts (- for "
+            "standard input); repeatable.",
             negative=(),
         ),
     ] = (),
     acks: Annotated[
         Path | None,
-        Parameter(help="File of the acknowledgements (default: the journal of --config)."),
+        Parameter(help="File that stores acknowledgments (default: the cluster's journal)."),
     ] = None,
     ack: Annotated[
-        tuple[str, ...], Parameter(help="Acknowledge this note; repeatable.", negative=())
+        tuple[str, ...],
+        Parameter(help="Acknowledge the release note with this ID; repeatable.", negative=()),
     ] = (),
-    by: Annotated[str, Parameter(help="Who acknowledges.")] = "",
-    note: Annotated[str, Parameter(help="What was done about it.")] = "",
+    by: Annotated[str, Parameter(help="Name of the person who acknowledges the notes.")] = "",
+    note: Annotated[str, Parameter(help="Comment on how the notes were addressed.")] = "",
     output: Annotated[Output, OUTPUT] = "markdown",
 ) -> int:
-    """List urgent and breaking notes, removals and deprecations between two versions.
+    """List urgent release notes, breaking changes, removals and deprecations between versions.
 
-    Exit codes: 0 nothing open, 2 notes need a person, 3 a changelog or manifest was not read.
+    Exit codes: 0 no open notes, 2 notes need review, 3 a changelog or manifest could not be read.
 
     For example:
 
@@ -79,16 +85,16 @@ def changelog(
     from pawl.model.release_notes import Checklist
 
     notes = notes_between(since, to, source, refresh=refresh)
-    kept = _acknowledgements(acks, config)
+    store = _acknowledgements(acks, config)
     if ack:
-        kept.add(_acknowledged(ack, {i.id for i in notes.items}, by, note))
+        store.add(_acknowledged(ack, {i.id for i in notes.items}, by, note))
     elif by or note:
-        raise ConfigError("pawl changelog", ["--by and --note belong to --ack ID"])
+        raise ConfigError("pawl changelog", ["--by and --note require --ack ID"])
     facts = _facts(state, config, manifests, to)
     checklist = Checklist(
         source=since,
         target=to,
-        judged=judged(notes.items, facts, shipped(), kept.known()),
+        judged=judged(notes.items, facts, shipped(), store.known()),
         read=notes.read,
         unread=notes.unread,
         manifests_unread=facts.uses_unread,
@@ -113,9 +119,9 @@ def _facts(
     from pawl.compat.adapters.manifests.api_usage import uses
     from pawl.compat.changelog.facts import Facts
 
-    found = seen(state, config)
+    observed = seen(state, config)
     objects, not_read = uses(manifests, target) if manifests else (None, ())
-    return Facts(found.state, objects, found.in_use, found.api, not_read)
+    return Facts(observed.state, objects, observed.in_use, observed.api, not_read)
 
 
 def _acknowledged(
@@ -125,10 +131,10 @@ def _acknowledged(
     from pawl.model.errors import ConfigError
     from pawl.model.release_notes import Acknowledgement
 
-    problems = [f"--ack {name}: there is no such note between these versions"
+    problems = [f"--ack {name}: no release note with this ID exists between these versions"
                 for name in wanted if name not in there]  # fmt: skip
     if not by.strip():
-        problems.append("--ack needs --by NAME: a note is acknowledged by a person")
+        problems.append("--ack requires --by NAME to record who acknowledged the note")
     if problems:
         raise ConfigError("pawl changelog", problems)
     today = iso_date(time.time())
@@ -136,12 +142,13 @@ def _acknowledged(
 
 
 def _acknowledgements(given: Path | None, config: Path | None) -> InFile | InJournal:
-    """Return `--acks`, else the cluster's journal, else a file in this directory."""
+    """Open the acknowledgment store: the --acks file, the journal, or a file in the current
+    directory."""
     from pawl.adapters.config import find_config_if_any, load_config
     from pawl.adapters.store.acknowledgements import FILE, InFile, InJournal
     from pawl.app.wired.store import open_journal
 
-    found = None if given else find_config_if_any(config)
-    if found is None:
+    config_path = None if given else find_config_if_any(config)
+    if config_path is None:
         return InFile(given or Path(FILE))
-    return InJournal(open_journal(load_config(found, offline=True)))
+    return InJournal(open_journal(load_config(config_path, offline=True)))

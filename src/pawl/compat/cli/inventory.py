@@ -1,4 +1,4 @@
-"""`pawl inventory`: what depends on the Kubernetes API, whose it is, and whether it goes along."""
+"""`pawl inventory`: list Kubernetes API clients, their owners and their upgrade compatibility."""
 
 from __future__ import annotations
 
@@ -24,40 +24,42 @@ OWNERS = "owners.yaml"
 def inventory(
     *,
     to: Annotated[
-        str, Parameter(help="The minor you go to, such as 1.37 (default: the next one).")
+        str, Parameter(help="Target minor version, such as 1.37 (default: the next minor).")
     ] = "",
     config: ConfigFile = None,
     kubeconfig: Kubeconfig = None,
     hosts: Annotated[
-        bool, Parameter(help="Read audit logs and programs on the hosts of pawl.yaml.")
+        bool, Parameter(help="Read audit logs and binaries on the hosts listed in pawl.yaml.")
     ] = True,
     audit: Annotated[
-        tuple[Path, ...], Parameter(help="An audit log that was fetched; repeatable.", negative=())
+        tuple[Path, ...], Parameter(help="Local audit log file to read; repeatable.", negative=())
     ] = (),
-    audit_days: Annotated[float, Parameter(help="Days that rotated logs are read back.")] = 7.0,
+    audit_days: Annotated[
+        float, Parameter(help="Number of days of rotated audit logs to read.")
+    ] = 7.0,
     owners: Annotated[
-        Path | None, Parameter(help=f"Ownership file (default: {OWNERS} where it is there).")
+        Path | None, Parameter(help=f"Ownership file (default: {OWNERS}, if it exists).")
     ] = None,
     addons: Annotated[
         tuple[Path, ...],
-        Parameter(help="Your own rows for the add-on tables; repeatable.", negative=()),
+        Parameter(help="File with additional add-on compatibility data; repeatable.", negative=()),
     ] = (),
     waivers: Waivers = None,
     binary: Annotated[
         tuple[Path, ...],
         Parameter(
-            help="Only tell what Go programs were built with: executables, image archives.",
+            help="Only show the Go build information of this executable or image archive.",
             negative=(),
         ),
     ] = (),
     output: Annotated[Output, OUTPUT] = "table",
 ) -> int:
-    """List what depends on the Kubernetes API, with owner, chart, library and verdict for each hop.
+    """List Kubernetes API clients with their owner, chart, library and upgrade compatibility.
 
-    Reads RBAC, workloads, Helm releases (never a value of them), CRDs, and where there is a way to
-    them audit logs and the programs that pods run. Changes nothing.
+    Reads RBAC objects, workloads, Helm releases (but not their values) and CRDs. If they are
+    accessible, it also reads audit logs and the binaries that pods run. This command is read-only.
 
-    Exit codes: 0 nothing to warn of, 1 warnings, 2 blockers, 3 something was not read, 4 an error.
+    Exit codes: 0 no findings, 1 warnings, 2 blockers, 3 a source could not be read, 4 error.
 
     For example:
 
@@ -82,30 +84,32 @@ def inventory(
         return programs(binary, output)
     if owners is None and Path(OWNERS).exists():
         owners = Path(OWNERS)
-    owned = ownership.decode(read(owners), str(owners)) if owners else None
+    owner_rules = ownership.decode(read(owners), str(owners)) if owners else None
     logs = AuditLogs(files=audit, days=audit_days)
-    if to:  # a mistake in what was asked for is told before anything is read
+    if to:  # validate the target before reading the cluster
         demand_known(shipped(), to)
 
     async def run() -> Inventory:
         async with open_cluster(config, kubeconfig) as cluster:
-            own = Path(cluster.config.findings.waivers)
+            default_waivers = Path(cluster.config.findings.waivers)
             return await take_inventory(
                 cluster,
                 await cluster.observe() if hosts and not kubeconfig else None,
                 to,
-                owners=owned,
-                waivers=load(waivers) if waivers else load_if_there(own),
+                owners=owner_rules,
+                waivers=load(waivers) if waivers else load_if_there(default_waivers),
                 addons=addons,
                 logs=logs,
             )
 
-    found = anyio.run(run)
-    sys.stdout.write(shown(found, output))
-    return found.exit_code
+    result = anyio.run(run)
+    sys.stdout.write(shown(result, output))
+    return result.exit_code
 
 
 def shown(found: Inventory, output: Output) -> str:
+    """Return the inventory in the requested format. A table is printed directly, and "" is
+    returned."""
     from pawl.compat.inventory import render
 
     match output:
@@ -129,11 +133,11 @@ def table(found: Inventory) -> None:
         rows = [render.row(c) for c in found.clients]
         lines([[row[c] for c in render.COLUMNS] for row in rows], render.COLUMNS)
         print()
-    said = []
+    messages = []
     for f in found.findings:
         subject, _, text = f.sentence().partition(": ")
-        said.append((f"{f.severity}: {subject}", text + f"\n  {f.waived}" * bool(f.waived)))
-    for subject, text in merge_similar(said):
+        messages.append((f"{f.severity}: {subject}", text + f"\n  {f.waived}" * bool(f.waived)))
+    for subject, text in merge_similar(messages):
         print(f"{subject}: {text}")
     for question in found.questions:
         print(f"question: {question}")
@@ -145,36 +149,41 @@ def table(found: Inventory) -> None:
 
 
 def programs(paths: tuple[Path, ...], output: Output) -> int:
-    """Go build information of local files; those that have none are told, with exit code 3. Raises
-    ConfigError where none has any."""
+    """Print the Go build information of local files, and return the exit code.
+
+    Files without build information are reported on stderr, and the exit code is then 3.
+
+    Raises:
+        ConfigError: None of the files contains build information.
+    """
     from pawl.compat.adapters.inventory.gofile import binaries
     from pawl.compat.inventory.gobuild import client_go_minor
     from pawl.model.errors import ConfigError
 
     if output not in ("table", "json", "yaml"):
-        raise ConfigError("pawl inventory --binary", ["writes -o table, json or yaml"])
-    found: list[Binary] = []
-    unread: list[ConfigError] = []
+        raise ConfigError("pawl inventory --binary", ["only supports -o table, json or yaml"])
+    build_info: list[Binary] = []
+    errors: list[ConfigError] = []
     for path in paths:
         try:
-            found += binaries(path)
+            build_info += binaries(path)
         except ConfigError as error:
-            unread.append(error)
-    if unread and not found:
-        raise unread[0]
-    for each in unread:
-        print(f"pawl: {each}", file=sys.stderr)
-    code = exit_codes.INCOMPLETE if unread else exit_codes.DONE
+            errors.append(error)
+    if errors and not build_info:
+        raise errors[0]
+    for failure in errors:
+        print(f"pawl: {failure}", file=sys.stderr)
+    code = exit_codes.INCOMPLETE if errors else exit_codes.DONE
     if output != "table":
-        emit(found, (), output)
+        emit(build_info, (), output)
         return code
-    heads = ("path", "main", "version", "go", "client_go", "kubernetes", "controller_runtime")
+    headers = ("path", "main", "version", "go", "client_go", "kubernetes", "controller_runtime")
     lines(
         [
             [b.path, b.main, b.main_version or "-", b.go, b.client_go or "-",
              client_go_minor(b.client_go) or "-", b.controller_runtime or "-"]
-            for b in found
+            for b in build_info
         ],
-        heads,
+        headers,
     )  # fmt: skip
     return code

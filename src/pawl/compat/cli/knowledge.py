@@ -1,4 +1,4 @@
-"""`pawl knowledge`: the tables behind every check, each row with its source."""
+"""`pawl knowledge`: show the release data that the checks use, with the source of each row."""
 
 from __future__ import annotations
 
@@ -14,22 +14,27 @@ from pawl.model.plural import counted
 
 app = App(
     name="knowledge",
-    help="The tables behind the checks, derived from the releases' own source (docs/knowledge.md).",
+    help="Show the release data that the checks use, derived from upstream source code "
+    "(docs/knowledge.md).",
 )
 
 
 @app.command
 def removals(
     *,
-    since: Annotated[str, Parameter(name="--from", help="Only what goes after this minor.")] = "",
-    to: Annotated[str, Parameter(help="Only what is gone at this minor.")] = "",
+    since: Annotated[
+        str, Parameter(name="--from", help="Only list APIs removed after this minor version.")
+    ] = "",
+    to: Annotated[
+        str, Parameter(help="Only list APIs removed in or before this minor version.")
+    ] = "",
     subresources: Annotated[
-        bool, Parameter(help="Types of subresources too.", negative=())
+        bool, Parameter(help="Include subresource kinds.", negative=())
     ] = False,
     output: Output = "table",
     corrections: Corrections = (),
 ) -> int:
-    """List APIs that were removed, and what takes their place.
+    """List removed APIs and their replacements.
 
     For example:
 
@@ -39,9 +44,9 @@ def removals(
     from pawl.compat.app.tables import knowledge
     from pawl.compat.knowledge import queries
 
-    tables = knowledge(corrections)
-    since, to = queries.demand_span(tables, since, to)
-    rows = queries.removals(tables, since, to, subresources=subresources)
+    release_data = knowledge(corrections)
+    since, to = queries.demand_span(release_data, since, to)
+    rows = queries.removals(release_data, since, to, subresources=subresources)
     emit(
         rows,
         (
@@ -61,11 +66,13 @@ def removals(
 @app.command
 def stored(
     *,
-    to: Annotated[str, Parameter(help="Only what this minor cannot read.")] = "",
+    to: Annotated[
+        str, Parameter(help="Only list storage versions that this minor version cannot read.")
+    ] = "",
     output: Output = "table",
     corrections: Corrections = (),
 ) -> int:
-    """List versions of stored objects that a minor cannot read any more.
+    """List etcd storage versions that newer API servers can no longer read.
 
     For example:
 
@@ -74,22 +81,24 @@ def stored(
     from pawl.compat.app.tables import knowledge
     from pawl.compat.knowledge import queries
 
-    tables = knowledge(corrections)
-    to = queries.demand_known(tables, to) if to else ""
+    release_data = knowledge(corrections)
+    to = queries.demand_known(release_data, to) if to else ""
     columns = ("group", "version", "kind", "removed", "unreadable")
-    emit(queries.stored(tables, to), columns, output)
+    emit(queries.stored(release_data, to), columns, output)
     return 0
 
 
 @app.command
 def gates(
     *,
-    removed: Annotated[bool, Parameter(help="Only gates that are gone.", negative=())] = False,
-    at: Annotated[str, Parameter(help="As it is at this minor.")] = "",
+    removed: Annotated[
+        bool, Parameter(help="Only list removed feature gates.", negative=())
+    ] = False,
+    at: Annotated[str, Parameter(help="Show the feature gates as of this minor version.")] = "",
     output: Output = "table",
     corrections: Corrections = (),
 ) -> int:
-    """List feature gates: stages and defaults per minor, locked, removed.
+    """List feature gates with their stage and default, and when they were locked or removed.
 
     For example:
 
@@ -99,16 +108,16 @@ def gates(
     from pawl.compat.app.tables import knowledge
     from pawl.compat.knowledge import queries
 
-    tables = knowledge(corrections)
-    minor = queries.demand_known(tables, at) if at else tables.newest
-    now = key(minor)
-    rows = list(tables.gates)
+    release_data = knowledge(corrections)
+    minor = queries.demand_known(release_data, at) if at else release_data.newest
+    minor_key = key(minor)
+    rows = list(release_data.gates)
     if removed:
-        rows = [g for g in rows if key(g.removed) <= now]
+        rows = [g for g in rows if key(g.removed) <= minor_key]
     elif at:
-        rows = [g for g in rows if g.at(now) and key(g.removed) > now]
+        rows = [g for g in rows if g.at(minor_key) and key(g.removed) > minor_key]
     if output == "table":
-        stages = [g.at(now) or g.stages[-1] for g in rows]
+        stages = [g.at(minor_key) or g.stages[-1] for g in rows]
         lines(
             [
                 [g.name, s.stage, cell(s.default), s.minor, cell(g.locked), cell(g.removed)]
@@ -123,14 +132,14 @@ def gates(
 
 @app.command
 def flags(
-    component: Annotated[str, Parameter(help="A component, or etcd.")] = "",
+    component: Annotated[str, Parameter(help="Component name, such as kubelet or etcd.")] = "",
     /,
     *,
-    removed: Annotated[bool, Parameter(help="Only flags that are gone.", negative=())] = False,
+    removed: Annotated[bool, Parameter(help="Only list removed flags.", negative=())] = False,
     output: Output = "table",
     corrections: Corrections = (),
 ) -> int:
-    """List flags of the Kubernetes components and etcd: added, deprecated, removed, defaults.
+    """List Kubernetes and etcd flags, and when they were added, deprecated or removed.
 
     For example:
 
@@ -140,16 +149,16 @@ def flags(
     from pawl.compat.app.tables import knowledge
     from pawl.model.errors import ConfigError
 
-    tables = knowledge(corrections)
-    components = sorted({f.component for f in tables.flags})
+    release_data = knowledge(corrections)
+    components = sorted({f.component for f in release_data.flags})
     if component and component not in components:
         raise ConfigError(
             "pawl knowledge flags",
-            [f"no flags of {component!r} are known; one of: {', '.join(components)}"],
+            [f"unknown component {component!r}; expected one of: {', '.join(components)}"],
         )
     rows = [
         f
-        for f in tables.flags
+        for f in release_data.flags
         if (not component or f.component == component) and (not removed or f.removed)
     ]
     emit(rows, ("component", "flag", "added", "deprecated", "removed", "type"), output)
@@ -158,7 +167,7 @@ def flags(
 
 @app.command
 def fields(*, output: Output = "table", corrections: Corrections = ()) -> int:
-    """List fields that went away or became required while their kind stayed.
+    """List API fields that were removed or became required in kinds that are still served.
 
     For example:
 
@@ -183,7 +192,12 @@ def fields(*, output: Output = "table", corrections: Corrections = ()) -> int:
 
 
 def _table(name: str, about: str, *columns: str, corrected: bool = False) -> None:
-    """Add a command that prints one table as it is; `corrected`: users may have own rows for it."""
+    """Register a command that prints one table of the release data.
+
+    Args:
+        about: The command's help text.
+        corrected: Whether the command accepts --corrections.
+    """
 
     def show(*, output: Output = "table", corrections: Corrections = ()) -> int:
         from pawl.compat.app.tables import knowledge
@@ -201,30 +215,34 @@ def _table(name: str, about: str, *columns: str, corrected: bool = False) -> Non
 
 _table(
     "releases",
-    "List minors of Kubernetes and etcd: released, end of life, latest patch.",
+    "List Kubernetes and etcd minor versions with release date, end of life and latest patch.",
     *("project", "minor", "released", "maintenance", "end_of_life", "latest", "latest_released"),
     corrected=True,
 )
 _table(
     "demands",
-    "List what each minor requires of etcd, kernel, cgroups and container runtime.",
+    "List each minor version's requirements for etcd, the kernel, cgroups and container runtime.",
     *("on", "minor", "demand", "value", "source"),
     corrected=True,
 )
-_table("plugins", "List admission plugins, by minor.", "plugin", "added", "removed", "default")
+_table(
+    "plugins",
+    "List admission plugins, and when they were added or removed.",
+    *("plugin", "added", "removed", "default"),
+)
 _table(
     "configurations",
-    "List kinds of component configuration files, by minor.",
+    "List component configuration kinds, and when they were added or removed.",
     *("group", "version", "kind", "added", "removed"),
 )
 _table(
     "in-tree",
-    "List volume plugins and cloud providers inside the binaries, by minor.",
+    "List in-tree volume plugins and cloud providers, and when they were added or removed.",
     *("what", "name", "added", "removed"),
 )
 _table(
     "disagreements",
-    "List where two derivations differ, and which one was taken.",
+    "List conflicts between the sources of the release data, and which value pawl uses.",
     *("table", "subject", "minor", "one", "taken"),
 )
 
@@ -232,11 +250,13 @@ _table(
 @app.command
 def coverage(
     *,
-    target: Annotated[str, Parameter(help="A minor such as 1.37.")],
+    target: Annotated[str, Parameter(help="Kubernetes minor version, such as 1.37.")],
     output: Output = "table",
     corrections: Corrections = (),
 ) -> int:
-    """Show what is known about a minor, from where and how fresh. An unknown one is refused.
+    """Show the completeness, sources and date of the release data for a minor version.
+
+    Fails if the release data does not cover the version.
 
     For example:
 
@@ -245,15 +265,15 @@ def coverage(
     from pawl.compat.app.tables import knowledge
     from pawl.compat.knowledge import queries
 
-    found = queries.coverage(knowledge(corrections), target)
+    result = queries.coverage(knowledge(corrections), target)
     if output != "table":
-        emit([found], (), output)
+        emit([result], (), output)
     else:
-        print(f"Kubernetes {found.target}: {found.verdict} (as of {found.as_of})")
-        lines([[what, str(n)] for what, n in found.removed.items()], ("removed", "count"))
-        print("\nread from:")
-        for name, version in found.sources.items():
+        print(f"Kubernetes {result.target}: {result.verdict} (as of {result.as_of})")
+        lines([[what, str(n)] for what, n in result.removed.items()], ("removed", "count"))
+        print("\nsources:")
+        for name, version in result.sources.items():
             print(f"  {name} {version}")
-        if found.disagreements:
-            print(f"{counted(found.disagreements, 'disagreement')}: pawl knowledge disagreements")
-    return exit_codes.INCOMPLETE if found.missing else exit_codes.DONE
+        if result.disagreements:
+            print(f"{counted(result.disagreements, 'disagreement')}: pawl knowledge disagreements")
+    return exit_codes.INCOMPLETE if result.missing else exit_codes.DONE

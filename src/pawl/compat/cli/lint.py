@@ -1,4 +1,4 @@
-"""`pawl lint`: removed APIs and fields in manifests, for a team's CI and pre-commit."""
+"""`pawl lint`: find removed APIs and fields in manifests, in CI or in a pre-commit hook."""
 
 from __future__ import annotations
 
@@ -16,33 +16,37 @@ def lint(
     *paths: Annotated[
         str, MAY_BE_DASH, Parameter(help="Files, directories, charts, or - for standard input.")
     ],
-    kube_version: Annotated[str, Parameter(help="The minor you go to, such as 1.37.")],
+    kube_version: Annotated[str, Parameter(help="Target Kubernetes minor version, such as 1.37.")],
     output: Annotated[Output, OUTPUT] = "text",
     fix: Annotated[
-        bool, Parameter(help="Rewrite where the apiVersion alone is enough.", negative=())
+        bool,
+        Parameter(help="Rewrite manifests that only need a new apiVersion.", negative=()),
     ] = False,
     exclude: Annotated[
         tuple[str, ...],
         Parameter(
-            help="Leave out what this shell pattern matches, such as 'test/*'; repeatable.",
+            help="Skip paths that match this glob pattern, such as 'test/*'; repeatable.",
             negative=(),
         ),
     ] = (),
     fail_on: Annotated[
         FailOn,
-        Parameter(help="blockers: exit 0 where there are only warnings, waived blockers too."),
+        Parameter(
+            help="Lowest severity that causes a nonzero exit code. With 'blockers', warnings and "
+            "waived blockers exit with 0."
+        ),
     ] = "warnings",
     waivers: Annotated[
-        Path | None, Parameter(help=f"Waivers (default: {WAIVERS} where it is there).")
+        Path | None, Parameter(help=f"Waivers file (default: {WAIVERS}, if it exists).")
     ] = None,
     owners: Annotated[
-        Path | None, Parameter(help="CODEOWNERS (default: the repository's).")
+        Path | None, Parameter(help="CODEOWNERS file (default: the one in the repository).")
     ] = None,
     corrections: Corrections = (),
 ) -> int:
-    """Find what will break in manifests at a Kubernetes minor.
+    """Check manifests for incompatibilities with a Kubernetes minor version.
 
-    Exit codes: 0 clean, 1 warnings, 2 blockers, 3 something was not read, 4 an error.
+    Exit codes: 0 no findings, 1 warnings, 2 blockers, 3 an input could not be read, 4 error.
 
     For example:
 

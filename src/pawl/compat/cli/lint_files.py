@@ -1,4 +1,4 @@
-"""What `pawl lint` does, without its command line: files in, a report to standard output."""
+"""The implementation of `pawl lint`, separate from its argument parsing."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ def lint_files(
     owners: Path | None = None,
     corrections: tuple[Path, ...] = (),
 ) -> int:
-    """Print what will break in `paths` and return the exit code; parameters as in `lint.lint`."""
+    """Lint the manifests in `paths`, print the report and return the exit code.
+
+    The parameters are the options of `pawl lint`.
+    """
     from pawl import __version__
     from pawl.cli.tabular import document
     from pawl.compat.adapters.manifests.linting import Linter, find_owners
@@ -43,20 +46,20 @@ def lint_files(
     from pawl.model.dates import iso_date
     from pawl.model.errors import ConfigError
 
-    if not paths or not all(paths):  # "" is what a variable that is not set leaves
-        raise ConfigError("pawl lint", ["name files or directories, or - for standard input"])
-    tables = knowledge(corrections)
-    target = demand_known(tables, kube_version)
+    if not paths or not all(paths):  # an unset shell variable expands to ""
+        raise ConfigError("pawl lint", ["specify files or directories, or - for standard input"])
+    release_data = knowledge(corrections)
+    target = demand_known(release_data, kube_version)
     if waivers is None and Path(WAIVERS).exists():
         waivers = Path(WAIVERS)
-    accepted = _waivers_in(waivers) if waivers else ()
-    book = owners or find_owners(paths)
-    root = book.parent if book else Path()
+    rule_waivers = _waivers_in(waivers) if waivers else ()
+    codeowners = owners or find_owners(paths)
+    root = codeowners.parent if codeowners else Path()
     if root.name in (".github", ".gitlab", "docs"):
         root = root.parent
     linter = Linter(
-        Judge(tables, target),
-        parse(book.read_text(errors="replace")) if book else None,
+        Judge(release_data, target),
+        parse(codeowners.read_text(errors="replace")) if codeowners else None,
         root=root,
         exclude=exclude,
     )
@@ -65,7 +68,7 @@ def lint_files(
         linter.fix()
     report = Report(
         target=target,
-        knowledge_as_of=tables.as_of,
+        knowledge_as_of=release_data.as_of,
         findings=tuple(linter.findings),
         not_read=tuple(linter.not_read),
         notes=(*linter.elsewhere, *linter.notes),
@@ -73,14 +76,14 @@ def lint_files(
         documents=linter.documents,
         objects=linter.objects,
     )
-    report = waive.apply(report, accepted, iso_date(time.time()))
+    report = waive.apply(report, rule_waivers, iso_date(time.time()))
     match output:
         case "json":
             out = document(report, "json")
         case "sarif":
-            here = Path.cwd()
-            root = next((d for d in (here, *here.parents) if (d / ".git").exists()), here)
-            out = render.sarif(report, __version__, root=str(root), at=str(here))
+            cwd = Path.cwd()
+            root = next((d for d in (cwd, *cwd.parents) if (d / ".git").exists()), cwd)
+            out = render.sarif(report, __version__, root=str(root), at=str(cwd))
         case "junit":
             out = render.junit(report)
         case "markdown":
@@ -93,11 +96,11 @@ def lint_files(
 
 
 def _waivers_in(file: Path) -> tuple[Waiver, ...]:
-    """Return the waivers of a file that are about lint's rules; it may hold those of scan too."""
+    """Load the waivers for lint rules from a file, ignoring those for scan-only rules."""
     from pawl.adapters.yaml_file import read
     from pawl.compat.lint import waive
     from pawl.compat.lint.finding import RULES
     from pawl.compat.scan.rules import RULES as SHARED
 
-    accepted = waive.decode(read(file), str(file), SHARED)
-    return tuple(w for w in accepted if w.rule in (*RULES, waive.NOT_READ))
+    waivers = waive.decode(read(file), str(file), SHARED)
+    return tuple(w for w in waivers if w.rule in (*RULES, waive.NOT_READ))

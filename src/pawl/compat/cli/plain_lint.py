@@ -1,6 +1,6 @@
-"""Reads the plain command lines of `pawl lint`, as hooks and pipelines write them.
+"""A fast argument parser for the common forms of `pawl lint` that hooks and CI pipelines use.
 
-Whatever is rare, a mistake or a question for help is not decided here: cyclopts reads it.
+Uncommon options, invalid arguments and --help fall back to the full cyclopts parser.
 """
 
 from __future__ import annotations
@@ -15,26 +15,26 @@ _VALUED = {
     "-o": ("output", get_args(Output)),
     "--fail-on": ("fail_on", get_args(FailOn)),
 }
-"""Option -> the parameter of `lint_files`, and what it may be."""
+"""Maps each option to its `lint_files` parameter and its allowed values (None allows any)."""
 
 
 def arguments(words: list[str]) -> dict[str, Any] | None:
-    """Return the arguments of `lint_files`, or None where cyclopts must read the line."""
-    given: dict[str, Any] = {}
+    """Parse a command line into `lint_files` arguments, or return None to fall back to cyclopts."""
+    options: dict[str, Any] = {}
     paths: list[str] = []
     rest = iter(words)
     for word in rest:
         if word in _VALUED:
             name, choices = _VALUED[word]
             value = next(rest, "")
-            odd = not value or value.startswith("-") or (choices and value not in choices)
-            if odd or name in given:
+            invalid = not value or value.startswith("-") or (choices and value not in choices)
+            if invalid or name in options:
                 return None
-            given[name] = value
-        elif word == "--fix" and "fix" not in given:
-            given["fix"] = True
+            options[name] = value
+        elif word == "--fix" and "fix" not in options:
+            options["fix"] = True
         elif word.startswith("-") and word != "-":
             return None
         else:
             paths.append(word)
-    return {"paths": tuple(paths), **given} if paths and "kube_version" in given else None
+    return {"paths": tuple(paths), **options} if paths and "kube_version" in options else None

@@ -1,4 +1,4 @@
-"""`pawl scan`: what an upgrade will break in a live cluster, with the evidence and its grade."""
+"""`pawl scan`: find upgrade incompatibilities in a live cluster, with graded evidence."""
 
 from __future__ import annotations
 
@@ -23,34 +23,36 @@ def scan(
         str,
         Parameter(
             name=["--to", "--kube-version"],
-            help="The minor you go to, such as 1.37 (default: the one after the cluster's).",
+            help="Target minor version, such as 1.37 (default: the cluster's next minor).",
         ),
     ] = "",
     config: Annotated[
         Path | None,
         Parameter(
-            name=["--config", "-c"], help="pawl.yaml ($PAWL_CONFIG): hosts and audit logs too."
+            name=["--config", "-c"],
+            help="Path to pawl.yaml ($PAWL_CONFIG). Enables scanning hosts and their audit logs.",
         ),
     ] = None,
     kubeconfig: Kubeconfig = None,
     audit_log: Annotated[
         tuple[Path, ...],
-        Parameter(help="An audit log that was fetched, .gz too; repeatable.", negative=()),
+        Parameter(help="Local audit log file to read, plain or .gz; repeatable.", negative=()),
     ] = (),
     audit_days: Annotated[
-        float, Parameter(help="Days of audit logs that are read; an older call is only a hint.")
+        float,
+        Parameter(help="Number of days of audit logs to read. Older calls are graded as stale."),
     ] = 7.0,
     output: Annotated[Output, OUTPUT] = "text",
     waivers: Waivers = None,
     corrections: Corrections = (),
 ) -> int:
-    """Find what an upgrade to a Kubernetes minor will break in a live cluster. Changes nothing.
+    """Scan a live cluster for incompatibilities with a Kubernetes minor version (read-only).
 
-    Each finding has a grade: proven (an audit record, a Helm manifest, an object as it is), likely
-    (a manager's last write was at that API version) or stale (only a hint). Proven and likely
-    findings block, stale ones never do.
+    Each finding has an evidence grade: proven (an audit record, a Helm manifest or a live object),
+    likely (a field manager last wrote the object with that API version) or stale (possibly
+    outdated). Proven and likely findings can block an upgrade; stale findings never do.
 
-    Exit codes: 0 clean, 1 warnings, 2 blockers, 3 something was not read, 4 an error.
+    Exit codes: 0 no findings, 1 warnings, 2 blockers, 3 a source could not be read, 4 error.
 
     For example:
 
@@ -66,10 +68,10 @@ def scan(
     from pawl.compat.knowledge.queries import demand_known
     from pawl.compat.ports.scan import AuditLogs
 
-    tables = knowledge(corrections)
+    release_data = knowledge(corrections)
     logs = AuditLogs(files=audit_log, days=audit_days)
-    if to:  # a mistake in what was asked for is told before anything is read
-        demand_known(tables, to)
+    if to:  # validate the target before reading the cluster
+        demand_known(release_data, to)
 
     async def run() -> Report:
         async with open_cluster(config, kubeconfig) as cluster:
@@ -81,7 +83,7 @@ def scan(
 
 
 def shown(report: Report, output: Output) -> str:
-    """Return the report in the requested format."""
+    """Render the scan report in the requested format."""
     from pawl import __version__
     from pawl.compat.lint import render
     from pawl.compat.scan.plan_checks import MEANINGS

@@ -1,4 +1,4 @@
-"""`pawl versions`: where the cluster stands, and what to go to next."""
+"""`pawl versions`: show the cluster's support status and recommend the next upgrade."""
 
 from __future__ import annotations
 
@@ -20,35 +20,47 @@ if TYPE_CHECKING:
 
 Output = Literal["text", "json", "yaml", "ics"]
 LONGEST = 3650
-"""Days. No release is that old and still supported."""
+"""Upper limit for --min-age and --min-patch-age. No supported release is this old."""
 FAR = "2100-01-01"
-"""Every minor until the day of `--at` is listed, so a far day would fill screens."""
+"""Upper limit for --at. Every minor version up to that date is listed, so a distant date would
+produce very long output."""
 
 
 def versions(
     *,
-    current: Annotated[str, Parameter(help="The minor or release that runs: 1.35 or 1.35.3.")] = "",
+    current: Annotated[str, Parameter(help="Current version, such as 1.35 or 1.35.3.")] = "",
     state: Annotated[
-        Path | None, Parameter(help="Take it from a saved `pawl status -o json`.")
+        Path | None,
+        Parameter(help="Read the current version from saved output of `pawl status -o json`."),
     ] = None,
     config: Annotated[
         Path | None,
-        Parameter(name=["--config", "-c"], help="Take it from the live cluster of this pawl.yaml."),
+        Parameter(
+            name=["--config", "-c"],
+            help="Read the current version from the live cluster in this pawl.yaml.",
+        ),
     ] = None,
-    min_age: Annotated[int, Parameter(help="Days since a minor's .0 before it is taken.")] = 60,
-    min_patch_age: Annotated[int, Parameter(help="Days before a patch is taken.")] = 7,
-    at: Annotated[str, Parameter(help="Answer for another day, such as 2027-01-31.")] = "",
+    min_age: Annotated[
+        int, Parameter(help="Days after its .0 release before a minor version is recommended.")
+    ] = 60,
+    min_patch_age: Annotated[
+        int, Parameter(help="Days after its release before a patch is recommended.")
+    ] = 7,
+    at: Annotated[
+        str, Parameter(help="Evaluate as of this date instead of today, such as 2027-01-31.")
+    ] = "",
     refresh: Annotated[
-        bool, Parameter(help="Ask the official release site for newer patches.", negative=())
+        bool, Parameter(help="Check the official release site for newer patches.", negative=())
     ] = False,
     corrections: Corrections = (),
     output: Annotated[Output, OUTPUT] = "text",
 ) -> int:
-    """Show when support ends, what each policy would choose, and a calendar of the next year.
+    """Show the end-of-life date, each upgrade policy's recommendation, and a one-year calendar.
 
-    Works offline from the shipped table, and says how old that is. Exit codes: 0, or 1 when the
-    running minor is out of support; 3 when --refresh could not ask, and the answer is of what is
-    known already.
+    Works offline from the release data, and shows the age of that data.
+
+    Exit codes: 0 the current minor version is supported, 1 it is out of support, 3 --refresh failed
+    and the existing data was used.
 
     For example:
 
@@ -67,98 +79,102 @@ def versions(
     from pawl.model.errors import ConfigError, Unreachable
     from pawl.rules.versions import running
 
-    wrong = [
-        f"{name} {days}: a number of days from 0 to {LONGEST}"
+    problems = [
+        f"{name} {days}: must be a number of days from 0 to {LONGEST}"
         for name, days in (("--min-age", min_age), ("--min-patch-age", min_patch_age))
         if not 0 <= days <= LONGEST
     ]
     if at and not is_iso_date(at):
-        wrong.append(f"--at {at!r} is no day such as 2027-01-31")
+        problems.append(f"--at {at!r} is not a valid date, such as 2027-01-31")
     elif at >= FAR:
-        wrong.append(f"--at {at} is too far away: a day before {FAR}")
-    if wrong:
-        raise ConfigError("pawl versions", wrong)
+        problems.append(f"--at {at} is too far in the future; use a date before {FAR}")
+    if problems:
+        raise ConfigError("pawl versions", problems)
     settings = load_config(config) if config else None
-    tables = tables_of(settings, corrections) if settings else knowledge(corrections)
+    release_data = tables_of(settings, corrections) if settings else knowledge(corrections)
     today = at or iso_date(time.time())
-    stale = ""
+    refresh_error = ""
     if refresh:
         try:
-            latest_patches.refresh(tables.releases, iso_date(time.time()))
+            latest_patches.refresh(release_data.releases, iso_date(time.time()))
         except Unreachable as error:
-            stale = str(error)
-            print(f"pawl: not refreshed: {stale}", file=sys.stderr)
-    rows, as_of = known(tables)
-    runs: dict[str, tuple[str, ...]] = {}
+            refresh_error = str(error)
+            print(f"pawl: refresh failed: {refresh_error}", file=sys.stderr)
+    rows, as_of = known(release_data)
+    running_versions: dict[str, tuple[str, ...]] = {}
     if (facts := state_of(state, config)) is not None:
-        runs = running(facts)
-        current = current or next(iter(runs.get("kube-apiserver", ())), "")
+        running_versions = running(facts)
+        current = current or next(iter(running_versions.get("kube-apiserver", ())), "")
     if not current:
         raise ConfigError(
-            "pawl versions", ["say what runs: --current 1.35.3, --state FILE or --config pawl.yaml"]
+            "pawl versions",
+            ["specify the current version: --current 1.35.3, --state FILE or --config pawl.yaml"],
         )
     try:
-        answer = advise(
+        advice = advise(
             rows,
             current.removeprefix("v"),
             today,
             as_of,
             ages=Ages(minor=min_age, patch=min_patch_age),
-            running=runs,
+            running=running_versions,
             schedule=settings.policy.schedule if settings else None,
         )
     except (KeyError, ValueError) as error:
         newest = max((r.minor for r in rows if r.project == "kubernetes"), key=key)
-        covered = f"covers {tables.oldest} to {newest} (--refresh asks for newer)"
+        covered = (
+            f"covers {release_data.oldest} to {newest} (use --refresh to check for newer releases)"
+        )
         raise ConfigError(
-            "pawl versions", [f"{current!r} is not in the table, which {covered}"]
+            "pawl versions", [f"{current!r} is not in the release data, which {covered}"]
         ) from error
     match output:
         case "json" | "yaml":
-            out = document(answer, output)
+            out = document(advice, output)
         case "ics":
-            out = ics(answer)
+            out = ics(advice)
         case _:
-            out = text(answer)
+            out = text(advice)
     sys.stdout.write(out)
-    if stale:
+    if refresh_error:
         return exit_codes.INCOMPLETE
-    over = answer.days_left is not None and answer.days_left < 0
-    return exit_codes.FINDINGS if over else exit_codes.DONE
+    is_unsupported = advice.days_left is not None and advice.days_left < 0
+    return exit_codes.FINDINGS if is_unsupported else exit_codes.DONE
 
 
 def text(answer: Versions) -> str:
-    age = "a later day"
+    """Render the support status, the recommendations and the calendar as plain text."""
+    age = "newer than that date"
     if answer.age >= 0:
-        age = f"{counted(answer.age, 'day')} old; --refresh asks for newer"
+        age = f"{counted(answer.age, 'day')} old; update with --refresh"
     out = [f"Kubernetes {answer.current} on {answer.today} (release data of {answer.as_of}, {age})"]
-    for component, found in answer.running.items():
-        out.append(f"  {component}: {', '.join(found)}")
+    for component, component_versions in answer.running.items():
+        out.append(f"  {component}: {', '.join(component_versions)}")
     if answer.days_left is None:
-        out.append("  end of life: not known")
+        out.append("  end of life: unknown")
     elif answer.days_left < 0:
         out.append(
             f"  OUT OF SUPPORT since {answer.end_of_life}, for {counted(-answer.days_left, 'day')}"
         )
     else:
         out.append(
-            f"  supported until {answer.end_of_life}, {counted(answer.days_left, 'day')} more"
+            f"  supported until {answer.end_of_life}, {counted(answer.days_left, 'day')} left"
         )
-    latest, minor_alone = answer.latest_patch, answer.current.count(".") < 2
-    if latest and (minor_alone or Version.parse(latest) > Version.parse(answer.current)):
+    latest, is_minor_only = answer.latest_patch, answer.current.count(".") < 2
+    if latest and (is_minor_only or Version.parse(latest) > Version.parse(answer.current)):
         out.append(f"  latest patch of this minor: {latest}")
     for choice in answer.choices:
         when = f" on {choice.when}" if choice.when > answer.today else " now" if choice.when else ""
         head = f"{choice.target}{when}" if choice.target else "nothing to do"
         out += ["", f"{choice.title}: {head}"]
         for hop in choice.hops:
-            age = f"{counted(hop.age, 'day')} old" if hop.age is not None else "age not known"
+            age = f"{counted(hop.age, 'day')} old" if hop.age is not None else "age unknown"
             until = "out of support since" if hop.end_of_life < answer.today else "supported until"
-            end = f"{until} {hop.end_of_life}" if hop.end_of_life else "end of life not known"
+            end = f"{until} {hop.end_of_life}" if hop.end_of_life else "end of life unknown"
             out.append(f"  {hop.minor}: {hop.release}, {age}, {end}")
         out += [f"  window: {choice.window}"] if choice.window else []
         out += [f"  - {reason}" for reason in choice.reasons]
-    out += ["", "The next year:"]
+    out += ["", "Next 12 months:"]
     for event in answer.calendar:
         out.append(f"  {event.day}{'' if event.certain else ' (expected)'}  {event.title}")
     return "\n".join(out) + "\n"

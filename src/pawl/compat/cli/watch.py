@@ -1,4 +1,4 @@
-"""`pawl watch`: looks again and again, remembers, and tells each owner once."""
+"""`pawl watch`: scan periodically, keep a history, and notify owners once per finding."""
 
 from __future__ import annotations
 
@@ -31,27 +31,28 @@ Output = Literal["text", "json"]
 def watch(
     *,
     to: Annotated[
-        str, Parameter(help="The minor you go to (default: watch.to, or the next).")
+        str, Parameter(help="Target minor version (default: watch.to, or the next minor).")
     ] = "",
-    once: Annotated[bool, Parameter(help="One round, then exit.", negative=())] = False,
+    once: Annotated[bool, Parameter(help="Run one scan, then exit.", negative=())] = False,
     dry_run: Annotated[
         bool, Parameter(help="Print the notifications instead of sending them.", negative=())
     ] = False,
     show: Annotated[
-        bool, Parameter(help="Show what is open by the history; looks at nothing.", negative=())
+        bool,
+        Parameter(help="Show the open findings from the history without scanning.", negative=()),
     ] = False,
     output: Annotated[
-        Output, Parameter(name=["--output", "-o"], help="Of --show and --dry-run.")
+        Output, Parameter(name=["--output", "-o"], help="Output format for --show and --dry-run.")
     ] = "text",
     config: ConfigFile = None,
 ) -> int:
-    """Scan on a schedule, keep the history, serve metrics, tell each owner once per new finding.
+    """Scan the cluster periodically, serve metrics, and notify owners once per new finding.
 
-    Everything stands in pawl.yaml under `watch`: the schedule, the deadline, the notifiers.
-    SIGTERM and Ctrl-C stop it safely: a scan is cancelled, a notification that is being sent is
-    finished.
+    Configure the schedule, the deadline and the notifiers under `watch` in pawl.yaml. SIGTERM and
+    Ctrl-C shut down gracefully: a running scan is canceled, but notifications in progress are sent.
 
-    Exit codes: 0, and with --once 1 warnings, 2 blockers, 3 something was not read or not told.
+    Exit codes: 0 success. With --once: 1 warnings, 2 blockers, 3 a source could not be read or a
+    notification could not be sent.
 
     For example:
 
@@ -77,24 +78,26 @@ async def _watch(config: Path | None, to: str, once: bool, dry_run: bool, output
 
     async with open_session(config) as session:
         settings = session.config.watch
-        ways = notifiers(settings.notifiers, agent=f"pawl/{__version__}")
+        configured_notifiers = notifiers(settings.notifiers, agent=f"pawl/{__version__}")
         with (
             FileLock(session.state_dir / "watch.lock"),
             closing(SqliteHistory(session.state_dir / "watch.db")) as history,
         ):
-            watching = watcher(
+            loop = watcher(
                 session,
                 to,
                 history=_Forgetful(history) if dry_run else history,
-                notifiers={n: _Printer(n, output) for n in ways} if dry_run else ways,
+                notifiers={n: _Printer(n, output) for n in configured_notifiers}
+                if dry_run
+                else configured_notifiers,
                 say=_say,
             )
             if once:
-                return _code(await watching.round(), watching)
+                return _code(await loop.round(), loop)
             server = MetricsServer(
                 settings.listen or "127.0.0.1:0",
                 lambda: exposition(
-                    watching.state,
+                    loop.state,
                     version=__version__,
                     cluster=session.config.cluster,
                     deadline=settings.deadline,
@@ -104,13 +107,13 @@ async def _watch(config: Path | None, to: str, once: bool, dry_run: bool, output
                 await server.open()
                 _say(f"metrics at http://{server.address}/metrics")
             try:
-                return await _until_told(lambda stop: watching.run(settings.interval, stop))
+                return await _until_told(lambda stop: loop.run(settings.interval, stop))
             finally:
                 await server.aclose()
 
 
 async def _until_told(run: Callable[[anyio.Event], Awaitable[None]]) -> int:
-    """Run until SIGTERM (a clean end, 0) or Ctrl-C (130)."""
+    """Run the watch loop until a signal arrives. Return exit code 0 for SIGTERM, 130 for Ctrl-C."""
     stop = anyio.Event()
     code = 0
 
@@ -137,12 +140,12 @@ def _code(seen: Round | None, watcher: Watcher) -> int:
 
     if seen is None:
         return exit_codes.INCOMPLETE
-    found = {o.sighting.severity for o in watcher.state.open.values()}
-    if Severity.BLOCKER in found:
+    severities = {o.sighting.severity for o in watcher.state.open.values()}
+    if Severity.BLOCKER in severities:
         return exit_codes.REFUSED
     if seen.unread or watcher.waiting(seen.target):
         return exit_codes.INCOMPLETE
-    return exit_codes.FINDINGS if found else exit_codes.DONE
+    return exit_codes.FINDINGS if severities else exit_codes.DONE
 
 
 def _say(line: str) -> None:
@@ -151,7 +154,7 @@ def _say(line: str) -> None:
 
 
 class _Forgetful:
-    """A history that is read and never written, for --dry-run."""
+    """Wraps the watch history and discards writes, for --dry-run."""
 
     def __init__(self, real: object) -> None:
         self.events = real.events  # type: ignore[attr-defined]
@@ -161,7 +164,7 @@ class _Forgetful:
 
 
 class _Printer:
-    """Prints the notifications of one notifier."""
+    """Prints notifications instead of sending them, for --dry-run."""
 
     def __init__(self, name: str, output: Output) -> None:
         self.name, self._output = name, output
@@ -181,14 +184,14 @@ def _history_of(config: Path | None) -> Path:
 
 
 def show_history(file: Path, output: Output) -> int:
-    """Print what is open by this history, which need not be there yet."""
+    """Print the open findings in the watch history. The history file does not have to exist."""
     from pawl.adapters.store.sqlite_history import SqliteHistory
     from pawl.compat.watch.state import fold
 
     if not file.exists():
         if output == "json":
             print("[]")
-        print("nothing was watched yet: there is no history", file=sys.stderr)
+        print("no history yet: `pawl watch` has not run for this cluster", file=sys.stderr)
         return 0
     with closing(SqliteHistory(file)) as history:
         state = fold(history.events())
@@ -204,20 +207,20 @@ def show_history(file: Path, output: Output) -> int:
 
 
 def _table(state: State) -> None:
-    heads = ("severity", "code", "subject", "owner", "since", "told")
+    headers = ("severity", "code", "subject", "owner", "since", "notified")
     lines(
         [
             [str(o.sighting.severity), o.sighting.code, o.sighting.subject,
              o.sighting.owner or "?", _time(o.since), ", ".join(sorted(o.told)) or "nobody"]
             for o in state.open.values()
         ],
-        heads,
+        headers,
     )  # fmt: skip
     if state.last:
         unread = (
             f", {counted(len(state.last.unread), 'source')} not read" if state.last.unread else ""
         )
-        print(f"last look {_time(state.last.at)}: Kubernetes {state.last.server}{unread}")
+        print(f"last scan {_time(state.last.at)}: Kubernetes {state.last.server}{unread}")
 
 
 def _time(at: float) -> str:

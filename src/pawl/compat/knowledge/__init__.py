@@ -1,5 +1,6 @@
-"""Dated facts about releases, shipped as data and derived from their source (docs/knowledge.md).
+"""Release data: facts about Kubernetes and etcd releases, derived from their source code.
 
-`rows` are the types, `store` loads the tables lazily, `correct` checks a user's own rows, `answer`
-holds the questions that other parts of pawl ask. Nothing here knows a cluster.
+The rows module defines the row types, store loads the tables lazily, corrections validates user
+overrides, and queries provides the lookups. This package never accesses a cluster. See
+docs/knowledge.md.
 """

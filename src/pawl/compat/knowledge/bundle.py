@@ -78,18 +78,18 @@ def installed_path(environment: Mapping[str, str] = os.environ) -> Path:
 
 
 def check_owner(path: Path, status: os.stat_result) -> None:
-    """Raise ConfigError if anyone but the current user and root can modify the file."""
+    """Raise ConfigError if anyone other than the current user and root can modify the file."""
     if status.st_uid not in (0, os.geteuid()) or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         problem = (
-            "other users can modify it, and release data decides which binaries run as root. It "
-            "must belong to you or root, without write permission for group and others. Fix that, "
-            "or set PAWL_DATA to another directory."
+            "other users can modify this path, and release data determines which binaries run as "
+            "root. It must belong to you or root, without write permission for group and others. "
+            "Fix the permissions, or set PAWL_DATA to another directory."
         )
         raise ConfigError(str(path), [problem])
 
 
 def read_protected(path: Path) -> bytes:
-    """Return the content of a file, after `check_owner` has accepted it and its directory."""
+    """Read a file after verifying that other users cannot modify it or its directory."""
     check_owner(path.parent, path.parent.stat())
     with path.open("rb") as file:
         check_owner(path, os.fstat(file.fileno()))
@@ -130,6 +130,6 @@ def version() -> int:
 
 
 def table_json(name: str) -> bytes:
-    """Return one table of the data that this process uses."""
+    """Return the JSON of one table in the active release data."""
     bundle = installed()
     return bytes(bundle.tables[name]) if bundle else BUILT_IN[name].read_bytes()

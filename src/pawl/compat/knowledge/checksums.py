@@ -20,10 +20,11 @@ Archive = Annotated[str, msgspec.Meta(pattern="^(sha256:[0-9a-f]{64}|sha512:[0-9
 
 
 class Sums(Row, frozen=True, kw_only=True):
-    """One release for one platform ("linux-amd64").
+    """The checksums of one release for one platform, such as "linux-amd64".
 
-    `binaries` maps the name of each binary that is published alone to its SHA-256. `archive` is the
-    checksum of the one archive that holds them all, with its kind: "sha512:…".
+    Attributes:
+        binaries: The SHA-256 of each binary that is published separately, by name.
+        archive: The checksum of the release archive, prefixed with the algorithm ("sha512:…").
     """
 
     project: str
@@ -36,7 +37,7 @@ class Sums(Row, frozen=True, kw_only=True):
 @functools.cache
 def _all() -> dict[tuple[str, str, str], Sums]:
     rows = table("sums", Sums)
-    if bundle.installed():  # it can add checksums, but neither replace nor remove built-in ones
+    if bundle.installed():  # a bundle can add checksums, but cannot override built-in ones
         rows += msgspec.json.decode(bundle.BUILT_IN["sums"].read_bytes(), type=tuple[Sums, ...])
     return {(row.project, row.version, row.platform): row for row in rows}
 

@@ -1,5 +1,7 @@
-"""A user's own rows for the tables, for a vendor's fork or for custom resources, checked whole:
-a row that is silently not what its author meant would make a later "nothing is removed" a lie."""
+"""User corrections to the release data, such as for a vendor's fork or for custom resources.
+
+Corrections are validated strictly, because a mistyped row could silently hide an API removal.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +19,10 @@ from pawl.model.errors import ConfigError
 
 
 class Corrections(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A user's file: rows that replace shipped ones with the same key, or add to them.
+    """A corrections file. Its rows are added to the release data, replacing rows with the same key.
 
-    `apis` may name a vendor's kinds (CRDs). `drop` names rows to leave out, as
-    "apis apps/v1beta1/Deployment" or "gates SomeGate". Every row carries its own `source`.
+    `apis` can include a vendor's kinds (CRDs). `drop` lists rows to remove, such as "apis
+    apps/v1beta1/Deployment" or "gates SomeGate". Every row must have a `source`.
     """
 
     apis: tuple[Api, ...] = ()
@@ -33,15 +35,19 @@ class Corrections(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 def corrections(data: object, where: str) -> Corrections:
-    """Decode a corrections document (already parsed YAML or JSON). Raises ConfigError."""
+    """Decode and validate a corrections file that was parsed from YAML or JSON.
+
+    Raises:
+        ConfigError: The corrections are invalid. `where` identifies the file in the error.
+    """
     try:
-        found = msgspec.convert(data if data is not None else {}, type=Corrections)
+        decoded = msgspec.convert(data if data is not None else {}, type=Corrections)
     except msgspec.ValidationError as error:
         raise ConfigError(where, [f"{error}; see docs/knowledge.md, Corrections"]) from error
-    wrong = [*_mistakes(msgspec.to_builtins(found), "$"), *_twice(found), *_no_rows(found)]
-    if wrong:
-        raise ConfigError(where, wrong)
-    return found
+    problems = [*_mistakes(msgspec.to_builtins(decoded), "$"), *_twice(decoded), *_no_rows(decoded)]
+    if problems:
+        raise ConfigError(where, problems)
+    return decoded
 
 
 _MINORS = frozenset({"minor", "introduced", "served_from", "deprecated", "removed", "announced",
@@ -50,11 +56,11 @@ _DAYS = frozenset({"released", "maintenance", "end_of_life", "latest_released"})
 
 
 def _mistakes(value: object, at: str) -> Iterator[str]:
-    """Yield a sentence for every field, at any depth, with an invalid value."""
+    """Yield an error message for each invalid field, searching nested values recursively."""
     if isinstance(value, dict):
         for name, inner in value.items():
-            if why := _mistake(name, inner):
-                yield f"{at}.{name}: {why}"
+            if error := _mistake(name, inner):
+                yield f"{at}.{name}: {error}"
             else:
                 yield from _mistakes(inner, f"{at}.{name}")
     elif isinstance(value, list | tuple):
@@ -63,22 +69,25 @@ def _mistakes(value: object, at: str) -> Iterator[str]:
 
 
 def _mistake(name: str, value: object) -> str:
+    """Return an error message if the field's value is invalid, otherwise ""."""
     match value:
         case str() if name == "source":
-            return "" if value.strip() else "says nothing; name what the row was read from"
+            return "" if value.strip() else "must not be empty; name the source of this row"
         case str() if not value:
             return ""
         case str() if name in _MINORS and not re.fullmatch(r"\d+\.\d+", value):
-            return f"{value!r} is no minor such as '1.37'"
+            return f"{value!r} is not a minor version, such as '1.37'"
         case str() if name in _DAYS and not is_iso_date(value):
-            return f"{value!r} is no day such as '2027-01-31'"
+            return f"{value!r} is not a date, such as '2027-01-31'"
         case str() if name == "latest" and not re.fullmatch(r"\d+\.\d+\.\d+", value):
-            return f"{value!r} is no release such as '1.37.2'"
+            return f"{value!r} is not a release version, such as '1.37.2'"
         case [] | () if name == "stages":
-            return "a gate has at least one stage"
+            return "a feature gate needs at least one stage"
         case dict() if name == "where":
-            wrong = [kind for kind in value if kind != "*" and kind.count("/") != 2]
-            return f"{wrong[0]!r} is no group/version/Kind such as '/v1/Pod'" if wrong else ""
+            invalid = [kind for kind in value if kind != "*" and kind.count("/") != 2]
+            return (
+                f"{invalid[0]!r} is not a group/version/Kind, such as '/v1/Pod'" if invalid else ""
+            )
     return ""
 
 
@@ -86,19 +95,19 @@ def _twice(found: Corrections) -> Iterator[str]:
     for name, (_, key) in KEYS.items():
         for row, count in Counter(key(row) for row in getattr(found, name)).items():
             if count > 1:
-                yield f"{name} {row}: stands {count} times"
+                yield f"{name} {row}: is defined {count} times"
 
 
 def _no_rows(found: Corrections) -> Iterator[str]:
-    """Yield a sentence for every entry of `drop` that drops nothing."""
+    """Yield an error message for each `drop` entry that matches no row."""
     for entry in found.drop:
-        name, _, which = entry.partition(" ")
+        name, _, row_key = entry.partition(" ")
         if name not in KEYS:
-            yield f"drop {entry!r}: there is no table {name!r} of {', '.join(KEYS)}"
+            yield f"drop {entry!r}: unknown table {name!r}; expected one of {', '.join(KEYS)}"
             continue
         kind, key = KEYS[name]
         rows = [key(row) for row in table(name, kind)]
-        if which not in rows:
-            near = difflib.get_close_matches(which, rows, n=1)
-            hint = f"; did you mean {name + ' ' + near[0]!r}?" if near else ""
-            yield f"drop {entry!r}: the shipped table {name} has no such row{hint}"
+        if row_key not in rows:
+            matches = difflib.get_close_matches(row_key, rows, n=1)
+            hint = f"; did you mean {name + ' ' + matches[0]!r}?" if matches else ""
+            yield f"drop {entry!r}: table {name} has no such row{hint}"

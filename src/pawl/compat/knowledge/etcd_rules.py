@@ -1,6 +1,6 @@
-"""The rows of the table `etcd_rules`. `pawl.rules.etcd` applies them.
+"""Row types for the etcd upgrade rules in the release data. `pawl.rules.etcd` applies the rules.
 
-The table is maintained by hand in `data/etcd_rules.json`. Every row names its source.
+The rules are maintained by hand in `data/etcd_rules.json`. Every row cites its source.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ class _Rule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Floor(_Rule, frozen=True, kw_only=True):
-    """Every member must run `at_least` before the first member is upgraded to minor `into`."""
+    """The minimum version (`at_least`) that all etcd members need before upgrading to `into`."""
 
     into: Minor
     at_least: Version
@@ -23,9 +23,10 @@ class Floor(_Rule, frozen=True, kw_only=True):
 
 
 class BadRange(_Rule, frozen=True, kw_only=True):
-    """Releases `first` to `last` have a bug.
+    """A range of etcd releases, `first` to `last`, that have a known bug.
 
-    With `never_target`, pawl does not install them. `as_source` is advice for an upgrade from them.
+    If `never_target` is set, pawl does not install them. `as_source` is advice for upgrading from
+    them.
     """
 
     first: Version
@@ -36,9 +37,10 @@ class BadRange(_Rule, frozen=True, kw_only=True):
 
 
 class Dropped(_Rule, frozen=True, kw_only=True):
-    """A flag, or with `prefix` a family of flags, that etcd rejects from minor `since`.
+    """A flag that etcd rejects starting with minor version `since`.
 
-    `known` is the first minor that accepts the replacement, if that is newer than 3.5.
+    If `prefix` is set, the rule covers all flags that start with `name`. `known` is the first minor
+    version that accepts the replacement, if that is newer than 3.5.
     """
 
     since: Minor
@@ -57,7 +59,7 @@ class Downgrade(_Rule, frozen=True, kw_only=True):
 
 
 class EtcdRules(msgspec.Struct, frozen=True, kw_only=True):
-    """All rows, by kind."""
+    """All etcd upgrade rules, grouped by type."""
 
     floors: tuple[Floor, ...]
     bad: tuple[BadRange, ...]
@@ -70,7 +72,7 @@ _VERSION_FIELDS = ("at_least", "first", "last")
 
 
 def decode(content: bytes) -> EtcdRules:
-    """Decode the table, in which versions are strings. Raises ValueError if it is invalid."""
+    """Decode the etcd rules from JSON and parse their versions. Raises ValueError if invalid."""
     table = msgspec.json.decode(content, type=dict[str, list[dict[str, str | bool]]])
     parsed = {
         kind: [{name: _parse(name, value) for name, value in row.items()} for row in rows]

@@ -1,7 +1,7 @@
-"""Questions that the tables answer: what a hop takes away, and what can take its place.
+"""Queries on the release data: the removals in each minor version, and their replacements.
 
-A question about a minor that the tables do not cover is refused: silence about an unknown target
-would read as "nothing is removed there".
+Queries for a minor version that the data does not cover are rejected, because an empty result would
+wrongly suggest that nothing was removed.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pawl.model.errors import ConfigError
 
 
 class Removal(msgspec.Struct, frozen=True, kw_only=True):
-    """A row of `pawl knowledge removals`."""
+    """A removed API, as listed by `pawl knowledge removals`."""
 
     group: str
     version: str
@@ -34,8 +34,10 @@ class Removal(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Unreadable(msgspec.Struct, frozen=True, kw_only=True):
-    """A row of `pawl knowledge stored`: an object that lies in etcd in this version cannot be read
-    from minor `unreadable` on."""
+    """An etcd storage version that API servers cannot read, starting with minor `unreadable`.
+
+    `pawl knowledge stored` lists these rows.
+    """
 
     group: str
     version: str
@@ -47,7 +49,7 @@ class Unreadable(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Coverage(msgspec.Struct, frozen=True, kw_only=True):
-    """What is known about one minor, from where, and how fresh."""
+    """The completeness, sources and date of the release data for one minor version."""
 
     target: str
     as_of: str
@@ -59,37 +61,40 @@ class Coverage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _MINOR = re.compile(r"v?(\d+)\.(\d+)(?:\.\d+(?:[-+].*)?)?", re.ASCII)
-"""A minor, or a release of it, a vendor's too ("v1.36.2+k3s1")."""
+"""Matches a minor version or a release, including vendor builds such as "v1.36.2+k3s1"."""
 
 
 def demand_known(knowledge: Knowledge, minor: str) -> str:
-    """Return the minor in "1.37", "v1.37" or "1.37.2-rc.1".
+    """Normalize a version such as "v1.37" or "1.37.2-rc.1" to its minor version, "1.37".
 
-    Raises ConfigError for one outside the tables.
+    Raises:
+        ConfigError: The version is invalid, or the release data does not cover it.
     """
-    told = _MINOR.fullmatch(minor.strip())
-    if told is None:
+    match = _MINOR.fullmatch(minor.strip())
+    if match is None:
         raise ConfigError(
-            "target", [f"{minor!r} is no Kubernetes minor such as {knowledge.newest}"]
+            "target", [f"{minor!r} is not a Kubernetes minor version, such as {knowledge.newest}"]
         )
-    bare = f"{int(told[1])}.{int(told[2])}"
-    if not knowledge.known(bare):
+    normalized = f"{int(match[1])}.{int(match[2])}"
+    if not knowledge.known(normalized):
         raise ConfigError(
             "target",
             [
-                f"nothing is known about Kubernetes {bare}: the tables cover {knowledge.oldest} "
+                f"no release data for Kubernetes {normalized}: the data covers {knowledge.oldest} "
                 f"to {knowledge.newest} (as of {knowledge.as_of}). Install newer release "
                 "data with `pawl data update`."
             ],
         )
-    return bare
+    return normalized
 
 
 def demand_span(knowledge: Knowledge, since: str, to: str) -> tuple[str, str]:
-    """Return the minors of "what changed after `since`, up to `to`"; each may be "".
+    """Validate and normalize a range of minor versions. Either end can be "" for unbounded.
 
-    `since` may be the minor before the oldest, after which everything in the tables happened.
-    Raises ConfigError if one is outside the tables, or nothing can lie between them.
+    The range excludes `since`, so `since` can be one minor older than the release data.
+
+    Raises:
+        ConfigError: The release data does not cover a version, or the range is empty.
     """
     if to:
         to = demand_known(knowledge, to)
@@ -100,42 +105,47 @@ def demand_span(knowledge: Knowledge, since: str, to: str) -> tuple[str, str]:
     else:
         since = before
     if since and to and key(since) >= key(to):
-        raise ConfigError("--from, --to", [f"{to} is not after {since}: nothing lies between them"])
+        raise ConfigError("--from, --to", [f"{to} is not newer than {since}: the range is empty"])
     return since, to
 
 
 def removals(
     knowledge: Knowledge, since: str = "", to: str = "", *, subresources: bool = False
 ) -> tuple[Removal, ...]:
-    """APIs removed after `since` (default: before the oldest minor) up to and with `to`.
+    """Return the APIs removed after minor `since`, up to and including minor `to`.
 
-    Without `subresources`, kinds that exist only below another resource are left out.
+    Both ends default to the limits of the release data. Subresource kinds are only included if
+    `subresources` is set.
     """
     floor = key(since) if since else (0, 0)
     ceiling = key(to or knowledge.newest)
-    found = [
+    removed = [
         row
         for row in knowledge.apis
         if row.removed
         and floor < key(row.removed) <= ceiling
         and (subresources or row.what != "subresource")
     ]
-    found.sort(key=lambda r: (key(r.removed), r.group, r.version, r.kind))
-    return tuple(as_removal(row, to or knowledge.newest) for row in found)
+    removed.sort(key=lambda r: (key(r.removed), r.group, r.version, r.kind))
+    return tuple(as_removal(row, to or knowledge.newest) for row in removed)
 
 
 def stored(knowledge: Knowledge, to: str = "") -> tuple[Unreadable, ...]:
-    """Versions that no API server of `to` (default: the newest minor) can read out of etcd."""
+    """Return the etcd storage versions that an API server at minor `to` cannot read.
+
+    `to` defaults to the newest known minor version.
+    """
     ceiling = key(to or knowledge.newest)
-    found = [r for r in knowledge.apis if r.unreadable and key(r.unreadable) <= ceiling]
-    found.sort(key=lambda r: (key(r.unreadable), r.group, r.version, r.kind))
-    rows = msgspec.convert(found, tuple[Unreadable, ...], from_attributes=True)
+    apis = [r for r in knowledge.apis if r.unreadable and key(r.unreadable) <= ceiling]
+    apis.sort(key=lambda r: (key(r.unreadable), r.group, r.version, r.kind))
+    rows = msgspec.convert(apis, tuple[Unreadable, ...], from_attributes=True)
     return tuple(
         replace(r, source=f"absent from the API server's scheme v{r.unreadable}.0") for r in rows
     )
 
 
 def as_removal(row: Api, target: str) -> Removal:
+    """Convert an API row to a `Removal`, with its best replacement at the target version."""
     best = replacement(row, target)
     return replace(
         msgspec.convert(row, Removal, from_attributes=True),
@@ -145,13 +155,13 @@ def as_removal(row: Api, target: str) -> Removal:
 
 
 def replacement(row: Api, target: str) -> Candidate | None:
-    """Return the best API that is served by default at `target`; None if there is none.
+    """Return the best replacement API that `target` serves by default, or None if there is none.
 
-    A row of a corrections file may give only `replacement`, without candidates.
+    A row from a corrections file can set only `replacement`, without any candidates.
     """
-    at = key(target)
+    target_key = key(target)
     for candidate in row.candidates:
-        if key(candidate.from_) <= at < key(candidate.until):
+        if key(candidate.from_) <= target_key < key(candidate.until):
             return candidate
     if row.replacement and not row.candidates:
         return Candidate(api=row.replacement, from_="0.0", compatible=row.field_compatible)
@@ -159,37 +169,47 @@ def replacement(row: Api, target: str) -> Candidate | None:
 
 
 def gates_of(flags: Iterable[str]) -> dict[str, bool]:
-    """Return the gates in "--feature-gates=A=true,B=false", over all of a component's flags."""
-    out = {}
+    """Parse the feature gate settings from all --feature-gates flags of a component."""
+    gates = {}
     for flag in flags:
         name, _, value = flag.lstrip("-").partition("=")
         if name == "feature-gates":
             for item in value.strip("\"'").split(","):
-                gate, _, text = item.strip().rpartition(":")  # 1.31 on: "kubelet:Gate=true"
+                gate, _, text = item.strip().rpartition(":")  # since 1.31: "kubelet:Gate=true"
                 del gate
-                word, _, truth = text.partition("=")
-                if word:
-                    out[word] = truth.strip().lower() not in ("0", "f", "false")  # Go's ParseBool
-    return out
+                gate_name, _, setting = text.partition("=")
+                if gate_name:
+                    gates[gate_name] = setting.strip().lower() not in (
+                        "0",
+                        "f",
+                        "false",
+                    )  # Go's ParseBool
+    return gates
 
 
 def flags_gone(
     knowledge: Knowledge, component: str, flags: Iterable[str], target: str
 ) -> tuple[Flag, ...]:
-    """Return the flags in use that this component no longer has at `target` ("3.6" for etcd)."""
-    found = []
+    """Return the given flags that the component no longer supports at minor version `target`.
+
+    For etcd, `target` is an etcd minor version, such as "3.6".
+    """
+    removed = []
     for text in flags:
         name = text.lstrip("-").partition("=")[0].replace("_", "-")
         row = knowledge.by_flag.get((component, name))
         if row and key(row.removed) <= key(target):
-            found.append(row)
-    return tuple(found)
+            removed.append(row)
+    return tuple(removed)
 
 
 def newer(tables: Knowledge, group: str, kind: str, target: str) -> str:
-    """Return the newest "group/version Kind" of a configuration that the target reads, or "". One
-    that is read before the target too comes first, since it is written before the upgrade."""
-    there = [
+    """Return the best "group/version Kind" to migrate a component configuration to, or "".
+
+    The version must be supported by `target`. Versions that the previous minor also supports are
+    preferred, because the file is migrated before the upgrade.
+    """
+    supported = [
         row
         for row in tables.configurations
         if row.group == group
@@ -197,7 +217,7 @@ def newer(tables: Knowledge, group: str, kind: str, target: str) -> str:
         and key(row.removed) > key(target)
         and (not row.added or key(row.added) <= key(target))
     ]
-    there.sort(
+    supported.sort(
         key=lambda r: (
             not r.added or key(r.added) < key(target),
             "alpha" not in r.version,
@@ -205,11 +225,11 @@ def newer(tables: Knowledge, group: str, kind: str, target: str) -> str:
             r.version,
         )
     )
-    return f"{group}/{there[-1].version} {kind}" if there else ""
+    return f"{group}/{supported[-1].version} {kind}" if supported else ""
 
 
 def coverage(knowledge: Knowledge, target: str) -> Coverage:
-    """Return what is known about a minor; raise ConfigError for one outside the tables."""
+    """Summarize the release data for a minor version. Raises ConfigError if it is not covered."""
     minor = demand_known(knowledge, target)
     read = next(dict(s["read"]) for s in knowledge.sources if s["minor"] == minor)
     expected = {name for s in knowledge.sources for name in s["read"]}
@@ -229,9 +249,9 @@ def coverage(knowledge: Knowledge, target: str) -> Coverage:
         "in-tree plugins": sum(i.removed == minor for i in knowledge.in_tree),
     }
     missing = tuple(sorted(expected - read.keys()))
-    verdict = "complete" if not missing else f"complete but for {', '.join(missing)}"
+    verdict = "complete" if not missing else f"complete except for {', '.join(missing)}"
     if not apis:
-        verdict += ", none"  # of the APIs: the counts say what else went
+        verdict += ", none"  # no APIs were removed; `counts` lists other removals
     return Coverage(
         target=minor,
         as_of=knowledge.as_of,

@@ -1,6 +1,7 @@
-"""The rows of the shipped tables. Minors are written "1.25"; "" means "not (yet)" or "not known".
+"""Row types of the release data tables.
 
-What each table holds, how it was derived and what it does not hold stands in docs/knowledge.md.
+Minor versions are strings such as "1.25", and "" means "not yet" or "unknown". docs/knowledge.md
+describes the contents, derivation and limits of each table.
 """
 
 from __future__ import annotations
@@ -14,15 +15,16 @@ from pawl.model.version import Minor, Version
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """`source` names what the row was read from: never empty."""
+    """Base class for release data rows. `source` cites the origin of the row and is never empty."""
 
     source: str
 
 
 class Candidate(msgspec.Struct, frozen=True, kw_only=True):
-    """An API that can take another's place. Served by default `from_` up to, not with, `until`.
+    """A replacement for a removed API, served by default from `from_` to just before `until`.
 
-    `compatible`: their schemas have the same fields. What else differs says `Conversion`.
+    `compatible` is true if both schemas have the same fields. `Conversion` describes any other
+    differences.
     """
 
     api: str
@@ -32,14 +34,18 @@ class Candidate(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Api(Row, frozen=True, kw_only=True):
-    """A group, version and kind, from its first minor to its removal.
+    """The lifecycle of one API group, version and kind, from introduction to removal.
 
-    `what`: "object", "review" (created, never stored) or "subresource". `removed` is the first
-    minor that does not serve it (for an API that was on by default: not by default); `announced` a
-    removal that its tags promise for a later minor. `unreadable` is the first minor that cannot
-    read an object that lies in etcd in this version, because its scheme lacks it; "" for none of
-    the tables'. `behaviour` says what its successor takes otherwise, and `by_hand` that it also
-    refuses objects which this one took: no `Conversion` shows that.
+    Attributes:
+        what: "object", "review" (created but never stored) or "subresource".
+        removed: The first minor that does not serve the API. For an API that was enabled by
+            default, the first minor that does not serve it by default.
+        announced: A future minor in which the API's source tags schedule its removal.
+        unreadable: The first minor that cannot read objects stored in etcd in this version, because
+            its scheme lacks the version. It is "" if all known minors can.
+        behaviour: Describes behavior changes in the replacement API.
+        by_hand: Whether the replacement rejects objects that this API accepted, which `Conversion`
+            does not capture.
     """
 
     group: str
@@ -71,13 +77,20 @@ class Api(Row, frozen=True, kw_only=True):
 
 
 class Difference(msgspec.Struct, frozen=True, kw_only=True):
-    """A field for which two versions of an API differ when it is "given", "absent", "empty" or
-    "zero" (0 or false). `was` and `is_` are what the old and the new one make of it, as JSON; `to`
-    is the field of the new one that holds its value; when it is `path`, the new one writes it
-    otherwise. It is empty too when none of its `fields` is given: an API server drops other keys.
+    """A field that behaves differently in two versions of an API.
 
-    "new": it is given, and only the new version has it. "value": it is `value`, or has this key,
-    and `why` says what comes of that."""
+    Attributes:
+        when: The condition under which the versions differ: the field is "given", "absent", "empty"
+            or "zero" (0 or false). "new" means that the field is set but only exists in the new
+            version. "value" means that the field equals `value` or has it as a key.
+        was: The resulting value in the old version, as JSON.
+        is_: The resulting value in the new version, as JSON.
+        to: The field that holds the value in the new version. If it equals `path`, only the format
+            of the value changes.
+        fields: The known subfields. The field counts as empty if none of them is set, because the
+            API server drops unknown keys.
+        why: The consequence of a "value" difference.
+    """
 
     path: str
     when: Literal["given", "absent", "empty", "zero", "new", "value"]
@@ -90,8 +103,11 @@ class Difference(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Conversion(Row, frozen=True, kw_only=True):
-    """All that an API server makes otherwise of an object when its apiVersion changes from that of
-    `api` ("policy/v1beta1/PodDisruptionBudget") to `to` ("policy/v1")."""
+    """The differences in how the API server interprets an object after its apiVersion is changed.
+
+    `api` is the old API ("policy/v1beta1/PodDisruptionBudget") and `to` is the new apiVersion
+    ("policy/v1").
+    """
 
     api: str
     to: str
@@ -99,7 +115,8 @@ class Conversion(Row, frozen=True, kw_only=True):
 
 
 class AddonApi(Row, frozen=True, kw_only=True):
-    """Kinds of an add-on's own API that it does not serve in this version from its `release` on."""
+    """An add-on's API version that no longer serves `kinds`, starting with add-on version
+    `release`."""
 
     addon: str
     release: str
@@ -109,8 +126,11 @@ class AddonApi(Row, frozen=True, kw_only=True):
 
 
 class FieldChange(Row, frozen=True, kw_only=True):
-    """A field that went away, or became required, while its kind stayed. `where` maps
-    "group/version/Kind" ("*": every kind) to paths such as "spec.volumes[].ephemeral.readOnly"."""
+    """A field that was removed or became required in a kind that is still served.
+
+    `where` maps "group/version/Kind", or "*" for all kinds, to field paths such as
+    "spec.volumes[].ephemeral.readOnly".
+    """
 
     minor: str
     change: Literal["removed", "required"]
@@ -121,7 +141,7 @@ class FieldChange(Row, frozen=True, kw_only=True):
 
 
 class Stage(msgspec.Struct, frozen=True, kw_only=True):
-    """From `minor` on a gate is at this stage with this default."""
+    """The maturity stage and default value of a feature gate, starting with version `minor`."""
 
     minor: str
     stage: str
@@ -129,8 +149,12 @@ class Stage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Gate(Row, frozen=True, kw_only=True):
-    """A feature gate. `locked`: from here setting it to the other value is an error; `removed`:
-    from here naming it at all is one, and the component does not start."""
+    """The lifecycle of a Kubernetes feature gate.
+
+    Attributes:
+        locked: The first minor in which setting a non-default value is an error.
+        removed: The first minor in which a component fails to start if the gate is specified.
+    """
 
     name: str
     components: tuple[str, ...]
@@ -139,24 +163,27 @@ class Gate(Row, frozen=True, kw_only=True):
     removed: str = ""
 
     def at(self, minor_key: tuple[int, int]) -> Stage | None:
-        """Return the gate's stage at a minor (as `key("1.30")`), None before its first."""
-        found = None
+        """Return the gate's stage at a minor such as (1, 30), or None if it did not exist yet."""
+        current = None
         for stage in self.stages:
             if key(stage.minor) <= minor_key:
-                found = stage
-        return found
+                current = stage
+        return current
 
 
 class Default(msgspec.Struct, frozen=True, kw_only=True):
-    """From `minor` on a flag has this default, as it would be typed."""
+    """The default value of a flag in command-line syntax, starting with version `minor`."""
 
     minor: str
     default: str
 
 
 class Flag(Row, frozen=True, kw_only=True):
-    """A flag of a component ("etcd" included, with etcd's own minors). `added` is "" when it is
-    older than the table; `defaults` holds only what the source states for certain."""
+    """The lifecycle of a command-line flag of a Kubernetes component or etcd.
+
+    etcd flags use etcd's minor versions. `added` is "" if the flag predates the release data.
+    `defaults` only contains values that are unambiguous in the source code.
+    """
 
     component: str
     flag: str
@@ -169,12 +196,14 @@ class Flag(Row, frozen=True, kw_only=True):
 
 
 class Switch(msgspec.Struct, frozen=True, kw_only=True):
+    """Whether an admission plugin is enabled by default, starting with version `minor`."""
+
     minor: str
     on: bool
 
 
 class Plugin(Row, frozen=True, kw_only=True):
-    """An admission plugin, and from which minor it is on or off by default."""
+    """An admission plugin, with the minor versions in which it is enabled by default."""
 
     plugin: str
     added: str = ""
@@ -183,7 +212,7 @@ class Plugin(Row, frozen=True, kw_only=True):
 
 
 class Configuration(Row, frozen=True, kw_only=True):
-    """A kind of component configuration file."""
+    """A group, version and kind of component configuration file, such as KubeletConfiguration."""
 
     group: str
     version: str
@@ -193,7 +222,7 @@ class Configuration(Row, frozen=True, kw_only=True):
 
 
 class InTree(Row, frozen=True, kw_only=True):
-    """A volume plugin or cloud provider that the binaries carry."""
+    """An in-tree volume plugin or cloud provider, compiled into the Kubernetes binaries."""
 
     what: Literal["volume plugin", "cloud provider"]
     name: str
@@ -202,7 +231,7 @@ class InTree(Row, frozen=True, kw_only=True):
 
 
 class Demand(Row, frozen=True, kw_only=True):
-    """What a minor asks of etcd, the kernel, cgroups or the container runtime."""
+    """A Kubernetes minor's requirement for etcd, the kernel, cgroups or the container runtime."""
 
     on: str
     minor: str
@@ -211,8 +240,10 @@ class Demand(Row, frozen=True, kw_only=True):
 
 
 class Release(Row, frozen=True, kw_only=True):
-    """A minor of `project` with its dates ("2026-08-26"). `end_of_life_from` says how it is
-    known: pawl derives it from the support policy."""
+    """A minor version of Kubernetes or etcd, with its release and support dates (YYYY-MM-DD).
+
+    `end_of_life_from` explains how the end-of-life date was derived from the support policy.
+    """
 
     project: str
     minor: str
@@ -225,7 +256,7 @@ class Release(Row, frozen=True, kw_only=True):
 
 
 class Disagreement(msgspec.Struct, frozen=True, kw_only=True):
-    """Two derivations that differ: what the one says, and what was taken."""
+    """A conflict between two release data sources: `one` was rejected and `taken` is used."""
 
     table: str
     subject: str
@@ -235,7 +266,10 @@ class Disagreement(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def key(minor: str) -> tuple[int, int]:
-    """ "1.25" -> (1, 25), to compare minors; "" sorts after every minor ("never")."""
+    """Convert a minor version such as "1.25" to the sortable tuple (1, 25).
+
+    An empty string means "never" and sorts after every version.
+    """
     if not minor:
         return (9999, 0)
     major, _, number = minor.partition(".")
@@ -243,5 +277,5 @@ def key(minor: str) -> tuple[int, int]:
 
 
 def newest(rows: Iterable[Release]) -> dict[Minor, Version]:
-    """Return the newest release of each minor: Kubernetes' are 1.x, etcd's 3.x."""
+    """Return the latest patch release of each minor version of Kubernetes (1.x) and etcd (3.x)."""
     return {Minor.parse(r.minor): Version.parse(r.latest) for r in rows if r.latest}

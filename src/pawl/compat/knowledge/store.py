@@ -1,7 +1,7 @@
-"""The release data, with each table decoded on first use and a user's corrections merged in.
+"""Access to the release data. Each table is decoded on first use and merged with user corrections.
 
-Reading the tables is the only I/O in the core. They are constant for a process, like its code
-(`pawl.compat.knowledge.bundle`).
+Reading these tables is the only I/O in the core packages. The data is constant for the lifetime of
+a process (see `pawl.compat.knowledge.bundle`).
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ from pawl.model.release_notes import Item
 
 T = TypeVar("T")
 MAX_AGE_DAYS = 60
-"""Kubernetes publishes patch releases monthly, so older data has missed about two rounds."""
+"""Age at which release data is outdated. Kubernetes publishes patches monthly, so older data has
+missed about two patch releases."""
 
 
 def _rows(name: str, kind: type[T]) -> functools.cached_property[tuple[T, ...]]:
-    """Return a property of `Knowledge`: the table `name`, decoded when first asked for, with the
-    user's own rows where it may be corrected."""
+    """Return a cached property that decodes a table on first access and applies any corrections."""
 
     def read(tables: Knowledge) -> tuple[T, ...]:
         return tables.corrected(name, kind) if name in KEYS else table(name, kind)
@@ -46,7 +46,7 @@ def _rows(name: str, kind: type[T]) -> functools.cached_property[tuple[T, ...]]:
 
 
 class Knowledge:
-    """All tables. Cheap to make; a table costs its decoding on first use (1–10 ms)."""
+    """All release data tables. Each table is decoded on first use, which takes 1–10 ms."""
 
     def __init__(self, extra: Corrections | None = None) -> None:
         self._extra = extra or Corrections()
@@ -67,7 +67,7 @@ class Knowledge:
 
     @functools.cached_property
     def by_api(self) -> dict[tuple[str, str], Api]:
-        """(apiVersion, kind) -> row."""
+        """The API rows, indexed by (apiVersion, kind)."""
         return {(row.api_version, row.kind): row for row in self.apis}
 
     @functools.cached_property
@@ -76,24 +76,27 @@ class Knowledge:
 
     @functools.cached_property
     def by_flag(self) -> dict[tuple[str, str], Flag]:
-        """(component, flag) -> row."""
+        """The flag rows, indexed by (component, flag)."""
         return {(row.component, row.flag): row for row in self.flags}
 
     @functools.cached_property
     def conversions(self) -> dict[tuple[str, str], tuple[Difference, ...]]:
-        """("policy/v1beta1/PodDisruptionBudget", "policy/v1") -> what differs. A pair that is not
-        here was not compared."""
+        """The differences between API versions, indexed by (old API, new apiVersion).
+
+        An example key is ("policy/v1beta1/PodDisruptionBudget", "policy/v1"). A missing pair was
+        not compared.
+        """
         return {(row.api, row.to): row.differences for row in table("conversions", Conversion)}
 
     @functools.cached_property
     def built_in_groups(self) -> frozenset[str]:
-        """API groups of which every kind is known; of a user's own only those that rows name."""
+        """The API groups whose kinds are all known, excluding groups from user corrections."""
         rows = table("apis", Api) if self._extra.apis else self.apis
         return frozenset(row.group for row in rows)
 
     @functools.cached_property
     def notes_until(self) -> dict[str, str]:
-        """Minor -> the newest of its releases whose notes were read."""
+        """The latest patch release whose notes are included, for each minor version."""
         rows = table("sources", dict[str, Any])
         return next(dict(r["notes"]) for r in rows if "notes" in r)
 
@@ -103,17 +106,17 @@ class Knowledge:
 
     @functools.cached_property
     def as_of(self) -> str:
-        """The day of the newest release that the tables know of: how fresh they are."""
+        """The date of the newest release in the data, which indicates how current the data is."""
         return next(str(r["as_of"]) for r in table("sources", dict[str, Any]) if "as_of" in r)
 
     def age_days(self, today: str) -> int:
-        """Return the number of days from `as_of` to `today` (YYYY-MM-DD)."""
+        """Return the age of the release data in days on the date `today` (YYYY-MM-DD)."""
         parse = datetime.date.fromisoformat
         return (parse(today) - parse(self.as_of)).days
 
     @property
     def oldest(self) -> str:
-        """The oldest minor that upgrades can be judged to."""
+        """The oldest minor version that is supported as an upgrade target."""
         return str(self.sources[1]["minor"])
 
     @property
@@ -121,6 +124,7 @@ class Knowledge:
         return str(self.sources[-1]["minor"])
 
     def known(self, minor: str) -> bool:
+        """Return whether the release data covers a minor version."""
         return key(self.oldest) <= key(minor) <= key(self.newest)
 
     def covered_up_to(self, minor: str) -> str | None:
@@ -128,14 +132,14 @@ class Knowledge:
         return min(minor, self.newest, key=key) if key(minor) >= key(self.oldest) else None
 
     def corrected(self, name: str, kind: type[T]) -> tuple[T, ...]:
-        """Return a shipped table with the user's own rows in place of those of the same name."""
-        _, named = KEYS[name]
-        rows = {named(row): row for row in table(name, kind)}
+        """Return a table with the user's corrections applied: rows dropped, replaced or added."""
+        _, key_of = KEYS[name]
+        rows = {key_of(row): row for row in table(name, kind)}
         for entry in self._extra.drop:
-            where, _, which = entry.partition(" ")
-            if where == name:
-                rows.pop(which, None)
-        rows.update((named(row), row) for row in getattr(self._extra, name))
+            table_name, _, row_key = entry.partition(" ")
+            if table_name == name:
+                rows.pop(row_key, None)
+        rows.update((key_of(row), row) for row in getattr(self._extra, name))
         return tuple(rows.values())
 
 

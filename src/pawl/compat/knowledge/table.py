@@ -1,4 +1,4 @@
-"""The shipped tables as files, and by what a row of one is named."""
+"""Decode release data tables, and define the key that identifies each row."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ KEYS: dict[str, tuple[type[Row], Callable[[Any], str]]] = {
     "releases": (Release, lambda r: f"{r.project}/{r.minor}"),
     "demands": (Demand, lambda r: f"{r.on}/{r.minor}/{r.demand}"),
 }
-"""The tables that a user may correct: a row of the same name takes the place of the shipped one."""
+"""The row type and key function of each table that accepts user corrections. A correction replaces
+the row with the same key."""
 
 
 def table(name: str, kind: type[T]) -> tuple[T, ...]:

@@ -1,1 +1,1 @@
-"""What the looks of `pawl.compat` need from outside."""
+"""Interfaces to the external systems that the compatibility checks use."""

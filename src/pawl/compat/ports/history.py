@@ -1,4 +1,4 @@
-"""The append-only history of a watch."""
+"""The interface to the append-only event history of `pawl watch`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pawl.compat.watch.events import AnyEvent
 
 class History(Protocol):
     def append(self, events: Iterable[AnyEvent]) -> None:
-        """All of them or none; on disk when it returns."""
+        """Append the events atomically, and persist them to disk before returning."""
         ...
 
     def events(self) -> tuple[AnyEvent, ...]: ...

@@ -1,4 +1,4 @@
-"""Reading what hosts have in use, and asking a target's binary on this machine about it."""
+"""Interfaces for validating the hosts' component configuration against local target binaries."""
 
 from __future__ import annotations
 
@@ -12,20 +12,30 @@ from pawl.rules.checks import FlagComplaint
 
 
 class Reading(msgspec.Struct, frozen=True, kw_only=True):
-    """One host. `contents` holds the configuration files that are no secret, by path as the
-    component names it, for who has to show them to a binary; they are never kept."""
+    """The component configuration that was read from one host.
+
+    `contents` holds the non-secret configuration files, keyed by the path that the component uses.
+    They are only passed to a binary for validation and are never stored.
+    """
 
     use: HostUse
     contents: dict[str, bytes] = {}
 
 
 class Oracle(Protocol):
+    """Validates flags and configuration files by running a release's binary locally."""
+
     async def ask(
         self, readings: Sequence[Reading], component: str, version: str
     ) -> tuple[FlagComplaint, ...] | None:
-        """Ask a component's release whether it accepts the flags and files of these hosts.
+        """Check whether a component's release accepts the flags and files of the given hosts.
 
-        The binary runs on this machine, never as a server, and reaches nobody. Return None if it is
-        not available here. Raises Unreachable if it gives no answer.
+        The binary runs locally, never as a server, and does not connect to anything.
+
+        Returns:
+            The rejected settings, or None if the binary is not available locally.
+
+        Raises:
+            Unreachable: The binary did not produce a result.
         """
         ...

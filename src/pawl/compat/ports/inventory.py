@@ -1,4 +1,4 @@
-"""Reading what an inventory looks at, and the build information of programs."""
+"""Interfaces for reading the data that `pawl inventory` evaluates."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from pawl.ports.clock import Clock
 
 class InventorySource(Protocol):
     async def read(self) -> InventoryFacts:
-        """All facts. A part that fails is listed in `unread`; raises Unreachable only when the
-        API gives no answer at all."""
+        """Read all inventory facts. Sources that fail are listed in the result's `unread`.
+
+        Raises:
+            Unreachable: The Kubernetes API does not respond at all.
+        """
         ...
 
 
 class Inventoried(Protocol):
-    """A cluster of which an inventory can be taken."""
+    """A cluster that provides the data for `pawl inventory`."""
 
     @property
     def config(self) -> Config: ...
@@ -29,5 +32,5 @@ class Inventoried(Protocol):
     def inventory_source(
         self, state: ClusterState | None, logs: AuditLogs, *, clients: bool = True
     ) -> InventorySource:
-        """Return what an inventory reads there; with `clients`, the counts of calls too."""
+        """Return the cluster's inventory data source. `clients` includes API request counts."""
         ...

@@ -1,4 +1,4 @@
-"""A way to tell an owner something."""
+"""The interface for sending notifications to owners."""
 
 from __future__ import annotations
 
@@ -9,17 +9,22 @@ from pawl.model.notification import Notification
 
 
 class Undeliverable(PawlError):
-    """The notification did not get through. The sentence names the notifier, never its URL or
-    password: a webhook's URL is its secret."""
+    """A notification could not be delivered.
+
+    The message names the notifier, but never includes its password or webhook URL, which are
+    secrets.
+    """
 
 
 class Notifier(Protocol):
-    """`name` as in pawl.yaml. A notification may arrive twice after a crash, never with another
-    `id`."""
+    """Sends notifications through one channel. `name` is the notifier's name in pawl.yaml.
+
+    After a crash, a notification can be delivered twice, always with the same `id`.
+    """
 
     @property
     def name(self) -> str: ...
 
     async def send(self, notification: Notification) -> None:
-        """Deliver the notification; raise `Undeliverable` unless the receiver has accepted it."""
+        """Deliver a notification. Raises `Undeliverable` unless the receiver accepts it."""
         ...

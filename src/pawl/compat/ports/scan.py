@@ -1,4 +1,4 @@
-"""Reading what a scan looks at: all of a live cluster's evidence, as a stream of small facts."""
+"""Interfaces for reading scan data from a live cluster as a stream of small facts."""
 
 from __future__ import annotations
 
@@ -16,30 +16,31 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.settings.config import Config
 
 Take = Callable[[Iterable[ScanFact]], None]
-"""Who receives facts, a batch at a time; each batch is dropped before the next is read."""
+"""A callback that receives scan facts in batches. Each batch is freed before the next is read."""
 
 
 class AuditLogs(msgspec.Struct, frozen=True, kw_only=True):
-    """Which audit logs are read, beside those of the control planes."""
+    """Options for reading audit logs, which are read from control plane nodes and local files."""
 
     files: tuple[Path, ...] = ()
-    """That were fetched."""
+    """Local audit log files to read in addition to those on the control plane nodes."""
     days: float = AUDIT_DAYS
-    """How far back rotated files are read."""
+    """The number of days of rotated audit logs to read."""
 
     def __post_init__(self) -> None:
         if not self.days >= 0:
             raise ConfigError(
-                "the command line", [f"--audit-days {self.days:g}: give a number from 0 on"]
+                "the command line", [f"--audit-days {self.days:g}: must be 0 or greater"]
             )
 
 
 class ScanSource(Protocol):
     async def read(self, take: Take) -> None:
-        """Hand over every fact. `Served` facts come before any that they explain.
+        """Read all scan facts and pass them to `take`. `Served` facts precede those that need them.
 
-        Reads only, never through a deprecated version, so that the scan does not show up in the
-        signals that it reads. Never raises for a source that fails: that one is a `Missed`.
+        The scan is read-only and never calls a deprecated API version, so it does not appear in the
+        metrics and audit logs that it reads. A source that fails produces a `Missed` fact instead
+        of an exception.
         """
         ...
 
@@ -53,5 +54,5 @@ class Scanned(Protocol):
     def scan_source(
         self, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
     ) -> ScanSource:
-        """Return what a scan reads there; `state` tells where audit logs are."""
+        """Return the cluster's scan data source. `state` is used to locate the audit logs."""
         ...

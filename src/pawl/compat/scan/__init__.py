@@ -1,13 +1,14 @@
-"""`pawl scan`, the pure part: facts of a live cluster in, graded findings out.
+"""The pure logic of `pawl scan`, which turns facts about a live cluster into graded findings.
 
     ScanSource (ports/scan) ──facts──> Collector ──┬─ objects     last-applied, managedFields
       adapters/scan, page by page                  ├─ requests    metrics joined with audit logs
                                                    ├─ releases    Helm
                                                    └─ extensions  CRDs, webhooks, APIServices
                                                           │
-                     lint's judge gives the verdict <─────┘──> LintFinding with a grade ──> Report
+                     evaluated by the lint rules    <─────┘──> LintFinding with a grade ──> Report
 
-A grade says how good the evidence is: *proven* (it was seen to happen, or is stored as it will be
-used), *likely* (a manager's last write was at that version) and *stale* (only a hint). Proven and
-likely block, stale never does. Nothing here reads anything.
+The grade is the strength of the evidence: *proven* (the call was observed, or the object is stored
+that way), *likely* (a field manager last wrote the object with that version) or *stale* (possibly
+outdated). Proven and likely findings can block an upgrade; stale findings never do. This package
+performs no I/O.
 """

@@ -1,8 +1,8 @@
-"""Judge an API version once for the target and this cluster, and remember the verdict.
+"""Evaluate each API version against the target release once, and cache the verdict.
 
-Live objects are many and their kinds few. Of lint's rules, only those about the API itself can be
-applied to an apiVersion and a kind alone. A deprecation without an announced removal is left out:
-nobody can act on it, and Kubernetes' own controllers keep using such APIs (v1 Endpoints).
+A cluster has many objects but few kinds. Only the lint rules that depend solely on apiVersion and
+kind are applied. Deprecations without a scheduled removal are ignored, because they need no action
+and Kubernetes' own controllers still use such APIs (v1 Endpoints).
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ _RULES = ("api-removed", "api-too-new", "api-off-by-default", "api-deprecated")
 
 
 class ApiVerdicts:
+    """Caches the lint verdict per apiVersion and kind, and tracks the APIs a cluster serves."""
+
     def __init__(self, judge: Judge) -> None:
         self.judge = judge
         self.target = judge.target
@@ -28,7 +30,7 @@ class ApiVerdicts:
         self._served: dict[tuple[str, str], str] = {}
         self._preferred: set[tuple[str, str]] = set()
         self._kinds: dict[tuple[str, str], str] = {}
-        """By resource: what the cluster's own discovery says."""
+        """Maps (apiVersion, resource) to the kind, according to the cluster's API discovery."""
 
     def serve(self, fact: Served) -> None:
         self._served[fact.api_version, fact.kind] = fact.resource
@@ -37,46 +39,51 @@ class ApiVerdicts:
             self._preferred.add((fact.api_version, fact.resource))
 
     def was_before(self, minor: str) -> bool:
-        """Whether what breaks at `minor` is broken on this cluster already: not this upgrade's."""
+        """Return whether a change in version `minor` already affects the cluster before the
+        upgrade."""
         return bool(minor and self.running) and key(minor) <= key(self.running)
 
     def served(self, api_version: str, kind: str) -> bool:
-        """Whether the cluster serves it now; True as long as its discovery is not known."""
+        """Return whether the cluster serves the API. Returns True if discovery data is missing."""
         return not self._served or (api_version, kind) in self._served
 
     def preferred(self, api_version: str, resource: str) -> bool:
-        """Whether Kubernetes' own controllers list the resource in this version."""
+        """Return whether Kubernetes' built-in controllers list the resource in this API version."""
         return (api_version, resource) in self._preferred
 
     def kind(self, api_version: str, resource: str) -> str:
         """Return the kind of a resource, or the resource's own name if it is unknown."""
-        told = self._kinds.get((api_version, resource))
-        return told or self.judge.versions.kind(api_version, resource)
+        discovered = self._kinds.get((api_version, resource))
+        return discovered or self.judge.versions.kind(api_version, resource)
 
     def verdict(self, api_version: str, kind: str) -> LintFinding | None:
-        """Return the finding about any object of this kind, whatever it holds; or None."""
-        known = api_version, kind
-        if known not in self._verdicts:
-            self._verdicts[known] = self._judge(api_version, kind)
-        return self._verdicts[known]
+        """Return the finding that applies to all objects of this apiVersion and kind, or None."""
+        cache_key = api_version, kind
+        if cache_key not in self._verdicts:
+            self._verdicts[cache_key] = self._judge(api_version, kind)
+        return self._verdicts[cache_key]
 
     def dull(self, api_version: str, kind: str) -> bool:
+        """Return whether this apiVersion and kind causes no finding at the target version."""
         return self.verdict(api_version, kind) is None
 
     def goes(self, api_version: str, resource: str) -> bool:
-        """Whether the cluster serves the resource in this version, and the target does not."""
+        """Return whether the cluster serves this resource version but the target does not."""
         kind = self.kind(api_version, resource)
         verdict = self.verdict(api_version, kind)
-        gone = verdict is not None and verdict.rule == "api-removed"
-        return gone and self.served(api_version, kind)
+        is_removed = verdict is not None and verdict.rule == "api-removed"
+        return is_removed and self.served(api_version, kind)
 
     def announced(self, api_version: str, kind: str, removed: str) -> LintFinding | None:
-        """Return a finding that rests on the API server's word, for APIs not in the tables."""
+        """Return a finding if the API server reports that the API is removed by the target version.
+
+        This covers APIs that are missing from the release data.
+        """
         try:
-            gone = bool(removed) and key(removed) <= key(self.target)
+            is_removed = bool(removed) and key(removed) <= key(self.target)
         except ValueError:
             return None
-        if not gone:
+        if not is_removed:
             return None
         return LintFinding(
             rule="api-removed",
@@ -85,7 +92,7 @@ class ApiVerdicts:
             line=0,
             api_version=api_version,
             kind=kind,
-            message=f"{api_version} {kind} is removed in {removed}, by the API server's own word",
+            message=f"{api_version} {kind} is removed in {removed}, according to the API server",
             minor=removed,
         )
 

@@ -1,9 +1,9 @@
-"""Audit records, folded to one fact for each client and API.
+"""Aggregate audit records into one fact per client and API.
 
-The API server marks a request for a deprecated API itself (annotations `k8s.io/deprecated` and
-`k8s.io/removed-release`, since 1.19), so a record that matters to a scan is told by its bytes, and
-no other is parsed. APIs that go away without ever having been marked as deprecated (some alphas)
-are told by their group and version as they stand in `objectRef`.
+Since Kubernetes 1.19, the API server annotates requests for deprecated APIs with
+`k8s.io/deprecated` and `k8s.io/removed-release`. Relevant records can therefore be found with a
+substring search, and the others are never parsed. Some alpha APIs are removed without being
+deprecated; those are matched by the group and version in `objectRef`.
 """
 
 from __future__ import annotations
@@ -21,45 +21,53 @@ from pawl.compat.scan.facts import Call
 DEPRECATED = b'"k8s.io/deprecated":"true"'
 _TIME = re.compile(rb'"requestReceivedTimestamp":"([^"]{10,40})"')
 _KEPT = 5
-"""Namespaces and addresses that are remembered for each client: enough to find it."""
+"""The number of namespaces and source IPs to keep per client, which is enough to locate it."""
 
 
 def needles(verdicts: ApiVerdicts, running: str) -> tuple[bytes, ...]:
-    """Byte strings one of which stands in every record that matters, for a cluster that runs
-    minor `running` ("" for unknown)."""
-    found = {DEPRECATED: None}
+    """Return byte strings such that every relevant audit record contains at least one of them.
+
+    Args:
+        running: The cluster's current minor version, or "" if it is unknown.
+    """
+    patterns = {DEPRECATED: None}
     for row in verdicts.judge.knowledge.apis:
-        gone = row.removed and key(row.removed) <= key(verdicts.target)
-        marked = running and row.deprecated and key(row.deprecated) <= key(running)
-        if not gone or marked or not row.group or not verdicts.served(row.api_version, row.kind):
+        is_removed = row.removed and key(row.removed) <= key(verdicts.target)
+        is_annotated = running and row.deprecated and key(row.deprecated) <= key(running)
+        if (
+            not is_removed
+            or is_annotated
+            or not row.group
+            or not verdicts.served(row.api_version, row.kind)
+        ):
             continue
-        # One string serves all of Kubernetes' own groups with the same version.
+        # A single pattern matches all *.k8s.io groups that have this version.
         group = ".k8s.io" if row.group.endswith(".k8s.io") else f'"apiGroup":"{row.group}'
-        found[f'{group}","apiVersion":"{row.version}"'.encode()] = None
-    return tuple(found)
+        patterns[f'{group}","apiVersion":"{row.version}"'.encode()] = None
+    return tuple(patterns)
 
 
 def matching(block: bytes, wanted: Sequence[bytes]) -> Iterator[bytes]:
-    """Yield the lines of a block that hold one of the strings, each once; without strings all."""
+    """Yield each line that contains one of the patterns, or all lines if there are no patterns."""
     if not wanted:
         yield from filter(None, block.split(b"\n"))
-    starts: dict[int, int] = {}
-    for needle in wanted:
-        at = block.find(needle)
-        while at >= 0:
-            start = block.rfind(b"\n", 0, at) + 1
-            end = block.find(b"\n", at)
+    spans: dict[int, int] = {}
+    for pattern in wanted:
+        offset = block.find(pattern)
+        while offset >= 0:
+            start = block.rfind(b"\n", 0, offset) + 1
+            end = block.find(b"\n", offset)
             end = len(block) if end < 0 else end
-            starts[start] = end
-            at = block.find(needle, end)
-    for start, end in sorted(starts.items()):
+            spans[start] = end
+            offset = block.find(pattern, end)
+    for start, end in sorted(spans.items()):
         yield block[start:end]
 
 
 def time_of(records: bytes) -> str:
-    """When the first of some records was made, without parsing it; "" where none says."""
-    found = _TIME.search(records)
-    return found[1].decode("ascii", "replace") if found else ""
+    """Return the timestamp of the first audit record without parsing the JSON, or "" if none."""
+    match = _TIME.search(records)
+    return match[1].decode("ascii", "replace") if match else ""
 
 
 class _User(msgspec.Struct):
@@ -74,7 +82,7 @@ class _Ref(msgspec.Struct, rename="camel"):
 
 
 class _Record(msgspec.Struct, rename="camel"):
-    """`count` is how many records it stands for, where a host has counted them."""
+    """An audit record. If the host aggregated its records, `count` is the number of requests."""
 
     user: _User
     count: int = 1
@@ -99,7 +107,7 @@ class _Client:
 
 
 class Calls:
-    """Folds records of one host, in memory that depends on the number of clients alone."""
+    """Aggregates one host's audit records by client and API. Memory use grows only with clients."""
 
     def __init__(self, host: str) -> None:
         self._host = host
@@ -116,19 +124,19 @@ class Calls:
             return
         ref = record.object_ref or _Ref()
         api_version = f"{ref.api_group}/{ref.api_version}" if ref.api_group else ref.api_version
-        notes = record.annotations or {}
+        audit_annotations = record.annotations or {}
         identity = (record.user.username, record.user_agent[:200], api_version, ref.resource)
         client = self._clients.setdefault(identity, _Client())
         client.count += record.count
         client.verbs.add(record.verb)
-        for kept, values in (
+        for samples, values in (
             (client.namespaces, (ref.namespace,)),
             (client.addresses, record.source_ips),
         ):
-            kept.update(v for v in values if v and len(kept) < _KEPT)
+            samples.update(v for v in values if v and len(samples) < _KEPT)
         client.last = max(client.last, record.received)
-        client.removed = max(client.removed, notes.get("k8s.io/removed-release", ""))
-        client.deprecated |= notes.get("k8s.io/deprecated") == "true"
+        client.removed = max(client.removed, audit_annotations.get("k8s.io/removed-release", ""))
+        client.deprecated |= audit_annotations.get("k8s.io/deprecated") == "true"
 
     def facts(self) -> tuple[Call, ...]:
         return tuple(

@@ -1,4 +1,4 @@
-"""Folds a stream of facts into findings, in memory that depends on the findings alone."""
+"""Turn a stream of scan facts into findings. Memory use grows only with the number of findings."""
 
 from __future__ import annotations
 
@@ -33,14 +33,17 @@ from pawl.compat.scan.facts import (
 from pawl.model.findings import Severity
 
 SHOWN = 100
-"""Objects that are listed one by one of those with the same rule, API, grade and evidence kind; an
-operator may have written thousands. The rest are counted."""
+"""The number of objects to list individually per rule, API, grade and evidence type. A Kubernetes
+operator can create thousands of similar objects, so the rest are only counted."""
 
 _GRADES = {"proven": 0, "": 0, "likely": 1, "stale": 2}
 
 
 class Collector:
-    """`add` every fact, then ask for the `report`. `now` is the scan's one timestamp."""
+    """Builds a scan report. Call `add` for all facts, then `report`.
+
+    `now` is the time of the scan, in seconds since the epoch.
+    """
 
     def __init__(
         self,
@@ -102,37 +105,43 @@ class Collector:
             case Note():
                 self._notes.append(fact.text)
             case _:
-                raise TypeError(f"no scan fact: {type(fact).__name__}")
+                raise TypeError(f"unknown scan fact type: {type(fact).__name__}")
 
     def keep(self, findings: Iterable[LintFinding]) -> None:
-        """Take findings in, from here or from elsewhere (a plan's checks), each once."""
-        for found in findings:
-            group = (found.rule, found.api_version, found.kind, found.grade, _sort_of(found.path))
-            identity = (*group, found.path, str(found.line), found.name, found.message)
+        """Add findings from the scan or from preflight checks, ignoring duplicates."""
+        for finding in findings:
+            group = (
+                finding.rule,
+                finding.api_version,
+                finding.kind,
+                finding.grade,
+                _sort_of(finding.path),
+            )
+            identity = (*group, finding.path, str(finding.line), finding.name, finding.message)
             if identity in self._found:
                 continue
             self._groups[group] += 1
             if self._groups[group] <= SHOWN:
-                self._found[identity] = found
+                self._found[identity] = finding
             else:
-                self._last[group] = found
+                self._last[group] = finding
 
     def findings(self) -> tuple[LintFinding, ...]:
-        """Everything that was found: blockers first, then by how good the evidence is."""
+        """Return all findings, sorted by severity and then by the strength of the evidence."""
         if not self._joined:
             self._joined = True
             self.keep(self._requests.findings())
-        rest = [
+        summaries = [
             msgspec.structs.replace(
-                found,
-                path=_sort_of(found.path),
+                finding,
+                path=_sort_of(finding.path),
                 namespace="",
                 name="",
                 owner="",
-                message=f"{found.message} ({self._groups[group] - SHOWN} more objects)",
-                evidence=(f"the last of them: {found.object}", *found.evidence),
+                message=f"{finding.message} ({self._groups[group] - SHOWN} more objects)",
+                evidence=(f"last object: {finding.object}", *finding.evidence),
             )
-            for group, found in self._last.items()
+            for group, finding in self._last.items()
         ]
         # The message of an unavailable APIService names its Service. A workload with the same name
         # is its backend, so the two findings have one cause.
@@ -144,12 +153,14 @@ class Collector:
         ]
         return tuple(
             sorted(
-                (*distinct, *rest),
+                (*distinct, *summaries),
                 key=lambda f: (f.severity.rank, _GRADES[f.grade], f.path, f.line, f.rule),
             )
         )
 
     def report(self) -> Report:
+        """Return the scan report. Sources whose failure a finding explains are not listed as
+        unread."""
         knowledge = self._judge.knowledge
         objects_read = self._counts.pop("objects", 0)
         scope = [f"{objects_read:,} live objects"]

@@ -1,12 +1,13 @@
-"""In which version an object lies in etcd, and whether the target's API server can read it.
+"""Check whether the target API server can read the versions in which objects are stored in etcd.
 
-An API server converts on read: an object that was stored in an older version stays so until
-somebody writes it again. A version that is not served any more can be read for years on (Ingress
-extensions/v1beta1 still can at 1.37), until it is taken out of the scheme. From that minor on one
-such object is enough that the whole resource cannot be listed, also while an older minor is
-emulated, for the scheme is the binary's. Which versions each minor reads is in the tables
-(`Api.unreadable`); what lies in etcd only etcd tells, for neither the object nor its managedFields
-name the version of its storage.
+The API server converts objects on read, so an object keeps its old storage version until it is
+written again. A version can stay readable for years after it is no longer served
+(extensions/v1beta1 Ingress is still readable in 1.37), until it is removed from the scheme. From
+then on, a single such object makes listing the whole resource fail. Emulating an older version does
+not help, because the scheme is compiled into the binary.
+
+The release data records which versions each minor can read (`Api.unreadable`). The storage version
+must be read from etcd, because neither the object nor its managedFields reveal it.
 """
 
 from __future__ import annotations
@@ -24,8 +25,10 @@ from pawl.model.findings import Severity
 
 
 class Suspect(msgspec.Struct, frozen=True, kw_only=True):
-    """A resource that may lie in etcd in one of `versions`, each with the first minor that cannot
-    read it."""
+    """A resource whose objects may be stored in etcd in a version that the target cannot read.
+
+    `versions` maps each such apiVersion to the first minor version that cannot read it.
+    """
 
     group: str
     resource: str
@@ -40,32 +43,37 @@ class Suspect(msgspec.Struct, frozen=True, kw_only=True):
 def suspects(
     knowledge: Knowledge, target: str, served: Collection[tuple[str, str]]
 ) -> tuple[Suspect, ...]:
-    """Return what to look for in etcd before going to `target`.
+    """Return the resources whose storage versions must be checked before upgrading to `target`.
 
-    `served` are the (group, resource) that the cluster serves now. Stored objects of a kind that
-    neither it nor the target serves are never read.
+    Resources that neither the cluster nor the target serves are skipped, because their stored
+    objects are never read.
+
+    Args:
+        served: The (group, resource) pairs that the cluster currently serves.
     """
-    at = key(target)
+    target_key = key(target)
     by_resource: dict[tuple[str, str], list[Api]] = {}
     for row in knowledge.apis:
         if row.what == "object":
             by_resource.setdefault((row.group, row.resource), []).append(row)
-    found = []
+    resources = []
     for (group, resource), rows in sorted(by_resource.items()):
-        lost = {r.api_version: r.unreadable for r in rows if key(r.unreadable) <= at}
-        alive = [r for r in rows if not r.removed or key(r.removed) > at]
-        read = (group, resource) in served or any(r.default_served for r in alive)
-        if lost and alive and read:
-            found.append(Suspect(group=group, resource=resource, kind=rows[0].kind, versions=lost))
-    return tuple(found)
+        unreadable = {r.api_version: r.unreadable for r in rows if key(r.unreadable) <= target_key}
+        remaining = [r for r in rows if not r.removed or key(r.removed) > target_key]
+        is_read = (group, resource) in served or any(r.default_served for r in remaining)
+        if unreadable and remaining and is_read:
+            resources.append(
+                Suspect(group=group, resource=resource, kind=rows[0].kind, versions=unreadable)
+            )
+    return tuple(resources)
 
 
 def findings(fact: Encoded, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
-    """Objects that the target cannot read: what the adapter was asked to look for."""
+    """Yield a blocker for objects that are stored in a version that the target cannot read."""
     row = verdicts.judge.knowledge.by_api[fact.api_version, fact.kind]
     name = f"{fact.resource}.{row.group}" if row.group else fact.resource
-    many = "1 object lies" if fact.count == 1 else f"{fact.count} objects lie"
-    already = ", which is so on this cluster" if verdicts.was_before(row.unreadable) else ""
+    subject = "1 object is" if fact.count == 1 else f"{fact.count} objects are"
+    already = " (this cluster is already affected)" if verdicts.was_before(row.unreadable) else ""
     yield LintFinding(
         rule="stored-unreadable",
         severity=Severity.BLOCKER,
@@ -73,9 +81,9 @@ def findings(fact: Encoded, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
         line=0,
         api_version=fact.api_version,
         kind=fact.kind,
-        message=f"{many} in etcd as {fact.api_version}, which an API server of {row.unreadable} or "
-        f"newer cannot read{already}: it can list no {fact.resource} at all",
+        message=f"{subject} stored in etcd as {fact.api_version}, which API servers "
+        f"{row.unreadable} and later cannot read{already}: listing {fact.resource} fails",
         minor=row.unreadable,
         grade="proven",
-        evidence=(f"the first of them: {', '.join(fact.examples)}",),
+        evidence=(f"examples: {', '.join(fact.examples)}",),
     )

@@ -1,7 +1,7 @@
-"""What extends the API: CRDs and their conversion, aggregated APIs, admission webhooks.
+"""Check API extensions: CRDs, conversion webhooks, aggregated APIs and admission webhooks.
 
-All of them are calls that the API server makes. One that fails turns requests for other objects
-into errors, which an upgrade meets at the worst moment.
+The API server calls these extensions while it handles requests. A broken extension makes requests
+for other objects fail, which can disrupt an upgrade.
 """
 
 from __future__ import annotations
@@ -17,19 +17,20 @@ from pawl.model.findings import Severity
 from pawl.model.plural import counted
 
 CERTIFICATE_DAYS = 30.0
-"""As policy.limits.certificate_days, which the command passes in."""
+"""The default for `policy.limits.certificate_days`. The command passes in the configured value."""
 
 _CRD = ("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 
 
 def definition(fact: Definition, now: float, days: float) -> Iterator[LintFinding]:
+    """Yield findings for a CRD's old storage versions, conversion webhook and CA bundle."""
     versions = {v.name: v for v in fact.versions}
     for stored in fact.stored:
         version = versions.get(stored)
         if version is not None and version.storage:
             continue
         if version is None or not version.served:
-            why, severity = "is not served any more", Severity.WARNING
+            why, severity = "is no longer served", Severity.WARNING
         elif version.deprecated:
             why, severity = "is deprecated", Severity.WARNING
         else:
@@ -39,8 +40,8 @@ def definition(fact: Definition, now: float, days: float) -> Iterator[LintFindin
             severity,
             *_CRD,
             fact.name,
-            f"objects of {fact.kind} may still be stored as {stored}, which {why}: a release of "
-            "the CRD without it is refused until they are rewritten",
+            f"{fact.kind} objects may still be stored as {stored}, which {why}: the version "
+            "cannot be removed from the CRD until they are migrated",
             fact.owner,
         )
     # With a single version, the API server never calls the conversion webhook.
@@ -51,42 +52,46 @@ def definition(fact: Definition, now: float, days: float) -> Iterator[LintFindin
             Severity.BLOCKER if converts else Severity.WARNING,
             *_CRD,
             fact.name,
-            f"its conversion webhook {fact.webhook} {why}: no {fact.kind} stored in another "
-            "version can be read or written, and clean-up of namespaces stalls",
+            f"its conversion webhook {fact.webhook} {why}: {fact.kind} objects stored in another "
+            "version cannot be read or written, and namespace deletion stalls",
             fact.owner,
         )
-    about = *_CRD, fact.name
-    yield from _certificate(fact.ca_expires, now, days, *about, "conversion webhook", converts)
+    subject = *_CRD, fact.name
+    yield from _certificate(fact.ca_expires, now, days, *subject, "conversion webhook", converts)
 
 
 def api_service(fact: ApiServiceFact, now: float, days: float) -> Iterator[LintFinding]:
-    about = "apiregistration.k8s.io/v1", "APIService", fact.name
+    """Yield findings for an aggregated API that is unavailable or whose CA bundle is expiring."""
+    subject = "apiregistration.k8s.io/v1", "APIService", fact.name
     if not fact.available:
         yield _finding(
             "apiservice-dead",
             Severity.WARNING,
-            *about,
+            *subject,
             f"its backend {fact.service} is unavailable ({fact.why or 'no reason given'}), so its "
             "resources were not scanned and namespace deletion can stall",
         )
-    yield from _certificate(fact.ca_expires, now, days, *about, "backend", False)
+    yield from _certificate(fact.ca_expires, now, days, *subject, "backend", False)
 
 
 def hook(fact: Hook, verdicts: ApiVerdicts, now: float, days: float) -> Iterator[LintFinding]:
-    about = "admissionregistration.k8s.io/v1", fact.kind, fact.configuration
-    found = missed(
+    """Yield findings for an admission webhook's rules on removed APIs and its CA bundle expiry."""
+    subject = "admissionregistration.k8s.io/v1", fact.kind, fact.configuration
+    stale_rules = missed(
         [(r.groups, r.versions, r.resources) for r in fact.rules], verdicts.judge.versions
     )
-    if found and any(verdicts.goes(row.api_version, row.resource) for row in found.rows):
-        message = found.told(f"webhook {fact.name}", verdicts.target)
-        yield _finding("webhook-rule-gone", Severity.WARNING, *about, message, fact.owner)
+    if stale_rules and any(
+        verdicts.goes(row.api_version, row.resource) for row in stale_rules.rows
+    ):
+        message = stale_rules.told(f"webhook {fact.name}", verdicts.target)
+        yield _finding("webhook-rule-gone", Severity.WARNING, *subject, message, fact.owner)
     yield from _certificate(
-        fact.ca_expires, now, days, *about, f"webhook {fact.name}", fact.fails_closed
+        fact.ca_expires, now, days, *subject, f"webhook {fact.name}", fact.fails_closed
     )
 
 
 def stored(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
-    """Objects whose resource the target serves in no version."""
+    """Yield a blocker if objects exist of a kind that the target does not serve in any version."""
     rows = [
         r
         for r in verdicts.judge.knowledge.apis
@@ -94,11 +99,11 @@ def stored(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
     ]
     if not fact.count or not rows or not any(verdicts.served(r.api_version, r.kind) for r in rows):
         return
-    at = key(verdicts.target)
-    if any(not r.removed or key(r.removed) > at for r in rows):
+    target_key = key(verdicts.target)
+    if any(not r.removed or key(r.removed) > target_key for r in rows):
         return
     last = max(rows, key=lambda r: key(r.removed))
-    if any(key(c.from_) <= at < key(c.until) for c in last.candidates):
+    if any(key(c.from_) <= target_key < key(c.until) for c in last.candidates):
         return
     yield _finding(
         "kind-dropped",
@@ -106,9 +111,9 @@ def stored(fact: Stored, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
         last.api_version,
         last.kind,
         "",
-        f"{fact.count} objects of {fact.resource} are stored, and {verdicts.target} does not serve "
-        f"{last.kind} in any version (removed in {last.removed}): what they do ends, and they can "
-        "only be deleted before",
+        f"{fact.count} {fact.resource} objects exist, but {verdicts.target} does not serve "
+        f"{last.kind} in any version (removed in {last.removed}): they will stop having any "
+        "effect, and can only be deleted before the upgrade",
         path=f"live/{last.kind}",
         minor=last.removed,
     )
@@ -137,13 +142,13 @@ def _certificate(
     """
     if expires is None or expires - now > days * 86400:
         return
-    left = (expires - now) / 86400
-    when = f"ends in {counted(round(left), 'day')}"
-    if left < 0:
-        when = f"ended {counted(round(-left), 'day')} ago"
+    days_left = (expires - now) / 86400
+    when = f"expires in {counted(round(days_left), 'day')}"
+    if days_left < 0:
+        when = f"expired {counted(round(-days_left), 'day')} ago"
     yield _finding(
         "certificate-expiring",
-        Severity.BLOCKER if left < 0 and required else Severity.WARNING,
+        Severity.BLOCKER if days_left < 0 and required else Severity.WARNING,
         api,
         kind,
         name,

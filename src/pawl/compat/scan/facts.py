@@ -1,7 +1,8 @@
-"""What was read from a live cluster, one struct for each kind of evidence.
+"""The facts that a scan reads from a live cluster, with one struct per type of evidence.
 
-Times are RFC 3339 texts in UTC as the API writes them, "" when unknown. `where` is a path that a
-finding carries: "live/NAMESPACE/KIND/NAME", "helm/NAMESPACE/RELEASE", "hosts/HOST/FILE".
+Timestamps are RFC 3339 strings in UTC, as returned by the API, or "" if unknown. `where` is the
+location shown in a finding: "live/NAMESPACE/KIND/NAME", "helm/NAMESPACE/RELEASE" or
+"hosts/HOST/FILE".
 """
 
 from __future__ import annotations
@@ -13,20 +14,20 @@ from pawl.workloads.objects import HookRulePart
 
 
 class ScanFact(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Base of all facts."""
+    """Base class for all facts that a scan reads from a cluster."""
 
 
 class Running(ScanFact, frozen=True, kw_only=True):
-    """The minor whose APIs the cluster serves now ("1.36"): the emulated one where there is one."""
+    """The cluster's current minor version, such as "1.36", or the emulated version if set."""
 
     minor: str
 
 
 class Served(ScanFact, frozen=True, kw_only=True):
-    """One resource of one API version that the cluster serves now, from its discovery.
+    """A resource and API version that the cluster serves, according to API discovery.
 
-    `preferred`: the version in which clients of discovery (the garbage collector, the namespace
-    controller, backup tools) take the resource, deprecated or not.
+    `preferred` marks the version that discovery-based clients use even if it is deprecated.
+    Examples are the garbage collector, the namespace controller and backup tools.
     """
 
     api_version: str
@@ -36,7 +37,7 @@ class Served(ScanFact, frozen=True, kw_only=True):
 
 
 class Write(msgspec.Struct, frozen=True, kw_only=True):
-    """An entry of managedFields. `applied`: it owns the last-applied annotation."""
+    """A managedFields entry. `applied` is true if the manager owns the last-applied annotation."""
 
     manager: str
     operation: str
@@ -47,17 +48,19 @@ class Write(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Applied(msgspec.Struct, frozen=True, kw_only=True):
-    """An annotation that holds the object as somebody sent it. `text` is its JSON."""
+    """An annotation that contains an object's last applied manifest. `text` is the JSON value."""
 
     annotation: str
     text: str
 
 
 class Seen(ScanFact, frozen=True, kw_only=True):
-    """An object's metadata, as far as it may say something about how it is written.
+    """The metadata of a live object that reveals which API versions its clients use.
 
-    `source` says where the object's manifest is kept ("Helm release a/b"), when its marks tell.
-    `deleting` is its deletionTimestamp.
+    Attributes:
+        source: The tool that manages the object, such as "Helm release a/b", if its labels or
+            annotations identify one.
+        deleting: The object's deletionTimestamp.
     """
 
     api_version: str
@@ -73,7 +76,7 @@ class Seen(ScanFact, frozen=True, kw_only=True):
 
 
 class Requested(ScanFact, frozen=True, kw_only=True):
-    """A series of `apiserver_requested_deprecated_apis` of one API server since its start."""
+    """An `apiserver_requested_deprecated_apis` series: an API called since the server started."""
 
     host: str
     api_version: str
@@ -82,7 +85,7 @@ class Requested(ScanFact, frozen=True, kw_only=True):
 
 
 class Audited(ScanFact, frozen=True, kw_only=True):
-    """An audit log that was read, with the time of its first record."""
+    """An audit log file that was read, with the timestamp of its first record."""
 
     host: str
     file: str
@@ -90,10 +93,10 @@ class Audited(ScanFact, frozen=True, kw_only=True):
 
 
 class Call(ScanFact, frozen=True, kw_only=True):
-    """One client's calls of one API, folded from the records of one host's audit log.
+    """One client's requests to one API, aggregated from one host's audit log.
 
-    `deprecated` and `removed` are the API server's own word in the record: that the API goes away,
-    and with which release ("" where none is announced).
+    `deprecated` and `removed` come from the API server's audit annotations. `removed` is the
+    release that removes the API, or "" if none is scheduled.
     """
 
     host: str
@@ -111,8 +114,10 @@ class Call(ScanFact, frozen=True, kw_only=True):
 
 
 class Release(ScanFact, frozen=True, kw_only=True):
-    """A Helm 3 release that a `helm upgrade` would start from, and what lint says of its
-    manifest and of its hooks. `storage` is "Secret" or "ConfigMap".
+    """A Helm 3 revision that `helm upgrade` would start from, with its lint findings.
+
+    `findings` covers the manifest and `hooks` covers the hooks. `storage` is "Secret" or
+    "ConfigMap".
     """
 
     namespace: str
@@ -128,8 +133,7 @@ class Release(ScanFact, frozen=True, kw_only=True):
 
 
 class Backend(msgspec.Struct, frozen=True, kw_only=True):
-    """A Service that the API server calls. `ready`: how many ready endpoints it has. `exists`
-    False: there is no such Service."""
+    """A Service that the API server calls. `ready` is its number of ready endpoints."""
 
     service: str
     exists: bool = True
@@ -144,8 +148,10 @@ class DefinitionVersion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Definition(ScanFact, frozen=True, kw_only=True):
-    """A CustomResourceDefinition. `ca_expires` is when the CA bundle of its conversion webhook
-    ends, in seconds since the epoch."""
+    """A CustomResourceDefinition.
+
+    `ca_expires` is the expiry of its conversion webhook's CA bundle, in seconds since the epoch.
+    """
 
     name: str
     kind: str
@@ -158,7 +164,7 @@ class Definition(ScanFact, frozen=True, kw_only=True):
 
 
 class ApiServiceFact(ScanFact, frozen=True, kw_only=True):
-    """An aggregated API: `available` and the reason are the aggregator's own words."""
+    """An aggregated API. `available` and `why` come from the APIService's Available condition."""
 
     name: str
     service: str
@@ -168,7 +174,7 @@ class ApiServiceFact(ScanFact, frozen=True, kw_only=True):
 
 
 class Hook(ScanFact, frozen=True, kw_only=True):
-    """A webhook of an admission configuration."""
+    """One webhook in a validating or mutating admission webhook configuration."""
 
     kind: str
     configuration: str
@@ -180,7 +186,7 @@ class Hook(ScanFact, frozen=True, kw_only=True):
 
 
 class Stored(ScanFact, frozen=True, kw_only=True):
-    """How many objects of a resource lie in etcd, from an API server's own metric."""
+    """The number of objects of a resource that are stored in etcd, from API server metrics."""
 
     resource: str
     group: str
@@ -188,8 +194,10 @@ class Stored(ScanFact, frozen=True, kw_only=True):
 
 
 class Encoded(ScanFact, frozen=True, kw_only=True):
-    """Objects that lie in etcd in a version that the target cannot read. `examples` are the ends of
-    their keys ("NAMESPACE/NAME")."""
+    """Objects that are stored in etcd in a version that the target release cannot read.
+
+    `examples` lists some of them as "NAMESPACE/NAME".
+    """
 
     resource: str
     kind: str
@@ -199,26 +207,26 @@ class Encoded(ScanFact, frozen=True, kw_only=True):
 
 
 class Judged(ScanFact, frozen=True, kw_only=True):
-    """Objects that were read in full and judged at once (PersistentVolumes, StorageClasses)."""
+    """Lint findings for objects that were read in full, such as PersistentVolumes."""
 
     findings: tuple[LintFinding, ...]
 
 
 class Counted(ScanFact, frozen=True, kw_only=True):
-    """Objects of a resource that were looked at: what the verdict's numbers come from."""
+    """The number of scanned items of one type, for the summary line of the report."""
 
     what: str
     objects: int
 
 
 class Missed(ScanFact, frozen=True, kw_only=True):
-    """A source that could not be read. `why` is a sentence: the report is incomplete."""
+    """A data source that could not be read, which makes the scan report incomplete."""
 
     where: str
     why: str
 
 
 class Note(ScanFact, frozen=True, kw_only=True):
-    """Something about the scan itself that a reader should know, and that costs no exit code."""
+    """An informational message about the scan that does not affect the exit code."""
 
     text: str

@@ -1,10 +1,10 @@
-"""One live object: who writes it at which API version, and how good the evidence for that is.
+"""Determine which API versions clients use to write a live object, and grade the evidence.
 
-An API server converts on read, so an object's own apiVersion says nothing. Two things do:
-managedFields, where each manager's last write stands with its version and time, and the annotation
-with the object as it was last applied. The second outlives its reason: a newer write by the same
-manager at a live version clears it. An API that this cluster does not serve any more cannot be in
-use, whatever an object remembers of it.
+The API server converts objects on read, so the returned apiVersion is not evidence. Two other
+sources are: managedFields, which records the version and time of each manager's last write, and the
+last-applied annotation. The annotation can be outdated, so it is ignored if the same manager later
+wrote the object with a supported version. Evidence for an API that the cluster no longer serves is
+always stale, because that API cannot be in use.
 """
 
 from __future__ import annotations
@@ -25,18 +25,19 @@ from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 ANNOTATIONS = (LAST_APPLIED, "kapp.k14s.io/original")
-"""Annotations that hold an object's manifest as JSON: kubectl's and kapp's."""
+"""The annotations in which kubectl and kapp store an object's last applied manifest as JSON."""
 
 OWN_MANAGERS = (*CONTROL_PLANE, *WORKER)
-"""Managers that are Kubernetes itself: their version moves with the upgrade (skew policy)."""
+"""Field managers that are Kubernetes components. They are upgraded along with the cluster, within
+the version skew policy."""
 OWN_PREFIX = "api-priority-and-fairness-config-"
 
 APPLIERS = ("kubectl-client-side-apply", "kapp")
-"""Managers that write such an annotation whenever they write the object."""
+"""Field managers that update their last-applied annotation on every write."""
 
 STUCK_SECONDS = 600.0
-"""After this a deletion counts as stuck. A deletionTimestamp holds a pod's grace already, and a
-namespace with thousands of objects takes a few minutes."""
+"""Seconds after which a deletion is considered stuck. A pod's deletionTimestamp already includes
+its grace period, and deleting a namespace with thousands of objects takes a few minutes."""
 
 _HOLDS_DRAIN = ("Pod", "VolumeAttachment")
 
@@ -49,27 +50,28 @@ class _Sign:
 
 
 def findings(seen: Seen, verdicts: ApiVerdicts, now: float) -> Iterator[LintFinding]:
-    """Everything that an object's metadata says about the target."""
-    signs: dict[str, _Sign] = {}
+    """Yield the findings that an object's metadata indicates for the target version."""
+    by_version: dict[str, _Sign] = {}
     for write in seen.writes:
         verdict = verdicts.verdict(write.api_version, seen.kind)
         if verdict is None or own(write.manager) or _newer(seen, write, verdicts):
             continue
-        sign = signs.setdefault(write.api_version, _Sign(verdict))
-        how = "applied" if write.operation == "Apply" else "wrote"
-        what = f"its {write.subresource}" if write.subresource else "it"
-        sign.grade = "likely"
-        sign.evidence.append(
-            f"{write.manager} {how} {what} at {write.api_version}{_on(write.time)} (managedFields)"
+        usage = by_version.setdefault(write.api_version, _Sign(verdict))
+        verb = "applied" if write.operation == "Apply" else "wrote"
+        part = f"its {write.subresource}" if write.subresource else "the object"
+        usage.grade = "likely"
+        usage.evidence.append(
+            f"{write.manager} {verb} {part} with {write.api_version}{_on(write.time)} "
+            "(managedFields)"
         )
-    yield from _from_annotations(seen, verdicts, signs)
-    for api_version, sign in sorted(signs.items()):
+    yield from _from_annotations(seen, verdicts, by_version)
+    for api_version, usage in sorted(by_version.items()):
         if not verdicts.served(api_version, seen.kind):
-            sign.grade = "stale"
-            sign.evidence.append(
-                f"this cluster does not serve {api_version} {seen.kind} any more: left over"
+            usage.grade = "stale"
+            usage.evidence.append(
+                f"this cluster no longer serves {api_version} {seen.kind}, so the entry is obsolete"
             )
-        yield _about(seen, sign.verdict, sign.grade, sign.evidence)
+        yield _about(seen, usage.verdict, usage.grade, usage.evidence)
     yield from _stuck(seen, now)
 
 
@@ -78,7 +80,7 @@ def own(manager: str) -> bool:
 
 
 def _newer(seen: Seen, write: Write, verdicts: ApiVerdicts) -> Write | None:
-    """Return a later write by the same manager at a version that stays; None if there is none."""
+    """Return a later write by the same manager with a still supported API version, or None."""
     for other in seen.writes:
         if (
             other.manager == write.manager
@@ -94,8 +96,8 @@ def _from_annotations(
 ) -> Iterator[LintFinding]:
     for applied in seen.applied:
         head = _head(applied.text)
-        # Controllers copy annotations (a ControllerRevision has its DaemonSet's), so it must be
-        # this very object's.
+        # Controllers copy annotations (a ControllerRevision has its DaemonSet's), so check that the
+        # annotation describes this object.
         if head is None or head.kind != seen.kind or head.metadata.name != seen.name:
             continue
         verdict = verdicts.verdict(head.api_version, seen.kind)
@@ -104,24 +106,26 @@ def _from_annotations(
             continue
         if _cleared(seen, verdicts):
             continue
-        sign = signs.setdefault(head.api_version, _Sign(verdict))
-        sentence = f"{applied.annotation} names {head.api_version}"
+        usage = signs.setdefault(head.api_version, _Sign(verdict))
+        sentence = f"{applied.annotation} specifies {head.api_version}"
         later = max((w for w in seen.writes if w.time), key=lambda w: w.time, default=None)
-        if sign.grade == "stale" and later and verdicts.dull(later.api_version, seen.kind):
-            sentence += f"; {later.manager} wrote it at {later.api_version}{_on(later.time)}"
-        sign.evidence.append(sentence)
+        if usage.grade == "stale" and later and verdicts.dull(later.api_version, seen.kind):
+            sentence += (
+                f"; {later.manager} wrote the object with {later.api_version}{_on(later.time)}"
+            )
+        usage.evidence.append(sentence)
 
 
 def _cleared(seen: Seen, verdicts: ApiVerdicts) -> bool:
-    """Whether the manager that wrote the annotation is known to use a live version since.
+    """Return whether the last-applied annotation's writer has since used a supported API version.
 
-    `kubectl apply` writes the annotation each time, so its last entry at a live version is newer
-    than what an old annotation says. Another tool may have copied it along (a restore): of that
-    one's managers only an entry that is newer than the copy counts.
+    `kubectl apply` rewrites the annotation every time, so its latest managedFields entry takes
+    precedence over an old annotation. Other tools, such as a restore, can copy the annotation. For
+    those, only an entry that is newer than the copy counts.
     """
     for applier in APPLIERS:
-        own_writes = [w for w in seen.writes if w.manager == applier]
-        last = max(own_writes, key=lambda w: w.time, default=None)
+        applier_writes = [w for w in seen.writes if w.manager == applier]
+        last = max(applier_writes, key=lambda w: w.time, default=None)
         if last and verdicts.dull(last.api_version, seen.kind):
             return True
     return any(
@@ -150,15 +154,17 @@ def _head(text: str) -> _Head | None:
 def _fields(
     seen: Seen, verdicts: ApiVerdicts, api_version: str, text: str
 ) -> Iterator[LintFinding]:
-    """Fields of the applied manifest that go away, where the bytes say that it may have any.
+    """Yield findings for removed or newly required fields in an object's last applied manifest.
 
-    Volumes are judged as they are, not as they were applied: those kinds are read in full."""
+    The manifest is only parsed if a substring search finds a relevant field. Volumes are not
+    checked here, because kinds with volumes are read in full and checked in their live state.
+    """
     if not verdicts.judge.interest(api_version, seen.kind, text.encode()):
         return
     document: Any = msgspec.json.decode(text)
     for finding in verdicts.judge.judge(plain(document, 0), ""):
         if finding.rule.startswith("field-"):
-            yield _about(seen, finding, "stale", ["as it was last applied"])
+            yield _about(seen, finding, "stale", ["found in the last applied manifest"])
 
 
 def _about(seen: Seen, verdict: LintFinding, grade: Grade, evidence: Iterable[str]) -> LintFinding:
@@ -171,15 +177,16 @@ def _about(seen: Seen, verdict: LintFinding, grade: Grade, evidence: Iterable[st
         name=seen.name,
         owner=seen.owner,
         grade=grade,
-        evidence=(*evidence, *([f"kept in {seen.source}"] if seen.source else [])),
+        evidence=(*evidence, *([f"managed by {seen.source}"] if seen.source else [])),
         fixable=False,
     )
 
 
 def in_full(finding: LintFinding, verdicts: ApiVerdicts) -> LintFinding:
-    """Return the finding of an object that was read completely.
+    """Grade a finding for an object that was read in full.
 
-    If its API is gone on this cluster already, it is a hint that nobody uses the object.
+    If the removal already affects the cluster, the object is probably unused, so the finding is
+    graded as stale.
     """
     if not verdicts.was_before(finding.minor):
         return msgspec.structs.replace(finding, line=0, grade="proven", fixable=False)
@@ -188,7 +195,7 @@ def in_full(finding: LintFinding, verdicts: ApiVerdicts) -> LintFinding:
         line=0,
         severity=finding.severity.lowered,
         grade="stale",
-        evidence=(f"so it is since {finding.minor}, which is before this upgrade",),
+        evidence=(f"this has applied since {finding.minor}, so this upgrade does not cause it",),
         fixable=False,
     )
 
@@ -200,15 +207,15 @@ def path_of(seen: Seen) -> str:
 def _stuck(seen: Seen, now: float) -> Iterator[LintFinding]:
     if not seen.deleting:
         return
-    late = now - seconds(seen.deleting)
-    if late < STUCK_SECONDS:
+    elapsed = now - seconds(seen.deleting)
+    if elapsed < STUCK_SECONDS:
         return
-    waits = f"waits for {', '.join(seen.finalizers)}" if seen.finalizers else "is not gone"
-    message = f"has been in deletion for {_age(late)} and {waits}"
+    status = f"is waiting for {', '.join(seen.finalizers)}" if seen.finalizers else "still exists"
+    message = f"has been terminating for {_age(elapsed)} and {status}"
     if seen.kind in _HOLDS_DRAIN:
-        message += ": a drain of its node may wait for it"
+        message += ": this can block the drain of its node"
     elif seen.kind == "PersistentVolumeClaim" and "kubernetes.io/pvc-protection" in seen.finalizers:
-        message += ": it goes when its pod is moved, and the pod cannot start again"
+        message += ": the claim is deleted once its pod is evicted, so the pod cannot start again"
     yield LintFinding(
         rule="finalizer-stuck",
         severity=Severity.WARNING,
@@ -225,7 +232,7 @@ def _stuck(seen: Seen, now: float) -> Iterator[LintFinding]:
 
 
 def seconds(time: str) -> float:
-    """Return an RFC 3339 time as seconds since the epoch; 0 if it is invalid."""
+    """Convert an RFC 3339 timestamp to seconds since the epoch. Returns 0 if it is invalid."""
     try:
         return datetime.fromisoformat(time).timestamp()
     except ValueError:

@@ -1,7 +1,7 @@
-"""What the checks of a plan find that a scan can tell long before anybody plans: what would make a
-drain wait for ever, and what the hosts have in use.
+"""Run some of the preflight checks of `pawl plan` during a scan, to report problems early.
 
-One judge for both. The rule of such a finding is its code.
+These checks find workloads that would block a drain and incompatible host configuration. The
+finding code is used as the rule name in the scan report.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ CHECKS: tuple[Check, ...] = (
     demands.providers,
 )
 _ITS_CODES = ("PAWL-U", "PAWL-W", "PAWL-H003", "PAWL-H013")
-MEANINGS = {code: said for code, said in CODES.items() if code.startswith(_ITS_CODES)}
-"""Code -> meaning of everything that may be found here."""
+MEANINGS = {code: meaning for code, meaning in CODES.items() if code.startswith(_ITS_CODES)}
+"""The description of each finding code that these checks can report."""
 _API = {
     "PodDisruptionBudget": "policy/v1",
     "Deployment": "apps/v1",
@@ -51,7 +51,7 @@ _API = {
 def findings(
     state: ClusterState, uses: Sequence[HostUse], target: str, config: Config, tables: Knowledge
 ) -> Iterator[LintFinding]:
-    """Yield what would hinder an upgrade of the whole cluster to minor `target`."""
+    """Yield the preflight findings for upgrading the whole cluster to minor version `target`."""
     facts = Facts(
         state=state,
         target=Target(kubernetes=f"{target}.0"),
@@ -60,25 +60,25 @@ def findings(
         knowledge=tables,
     )
     for check in CHECKS:
-        for found in check(facts):
-            path, line, kind, namespace, name = _place(found)
+        for finding in check(facts):
+            path, line, kind, namespace, name = _place(finding)
             yield LintFinding(
-                rule=found.code,
-                severity=found.severity,
+                rule=finding.code,
+                severity=finding.severity,
                 path=path,
                 line=line,
                 api_version=_API.get(kind, ""),
                 kind=kind,
                 namespace=namespace,
                 name=name,
-                message=f"{found.message} {found.remedy}",
-                minor=found.minor,
+                message=f"{finding.message} {finding.remedy}",
+                minor=finding.minor,
                 grade="proven",
             )
 
 
 def _place(found: Finding) -> tuple[str, int, str, str, str]:
-    """Return path, line, kind, namespace and name of what a finding is about."""
+    """Return the path, line, kind, namespace and name of a finding's subject."""
     if found.where:
         host, _, rest = found.where.partition(":")
         file, _, line = rest.rpartition(":")
@@ -97,7 +97,7 @@ def _place(found: Finding) -> tuple[str, int, str, str, str]:
 
 
 def missed(uses: Sequence[HostUse]) -> Iterator[Missed]:
-    """Yield what a component reads and this scan could not."""
+    """Yield a fact for each component configuration source that could not be read on a host."""
     for use in uses:
         for unread in use.unread:
             yield Missed(where=f"hosts/{use.host}/{unread.source.lstrip('/')}", why=unread.why)

@@ -1,10 +1,9 @@
-"""Helm releases: the stored manifest is what the next `helm upgrade` reads first.
+"""Check the stored manifests of Helm releases for removed APIs.
 
-Helm builds every object of the stored manifest before it looks at the new chart, so one API that is
-gone fails the upgrade of the release ("no matches for kind"), whatever the new chart holds. Where
-this cluster lacks the API already, that fails today, so that an upgrade of Kubernetes changes
-nothing: a warning. Hooks of the old revision are not built by an upgrade, only by a rollback or an
-uninstall.
+`helm upgrade` builds every object in the stored manifest before it reads the new chart. One removed
+API therefore fails the upgrade with "no matches for kind", even if the new chart is fixed. If the
+cluster already lacks the API, the Kubernetes upgrade makes nothing worse, so the finding is only a
+warning. The hooks of the old revision are only built by a rollback or an uninstall.
 """
 
 from __future__ import annotations
@@ -21,32 +20,35 @@ _FAILS = ("api-removed", "api-too-new")
 
 
 def findings(release: Release, verdicts: ApiVerdicts) -> Iterator[LintFinding]:
+    """Yield a Helm release's findings, with lower severity for hooks and existing failures."""
     revision = f"revision {release.revision} ({release.status})"
     if release.updated:
-        revision += f" of {release.updated[:10]}"
+        revision += f" from {release.updated[:10]}"
     chart = f", chart {release.chart} {release.chart_version}".rstrip() if release.chart else ""
-    evidence = f"{revision}{chart}, kept in a {release.storage}"
-    for found, hook in (
+    evidence = f"{revision}{chart}, stored in a {release.storage}"
+    for finding, is_hook in (
         *((f, False) for f in release.findings),
         *((f, True) for f in release.hooks),
     ):
-        if found.rule == "api-deprecated" and not found.minor:
+        if finding.rule == "api-deprecated" and not finding.minor:
             continue
-        message = found.message
-        lacks = found.rule in _FAILS and not verdicts.served(found.api_version, found.kind)
-        if hook:
-            message += "; it is a hook, made by a rollback or uninstall of this revision"
-        elif found.rule in _FAILS:
+        message = finding.message
+        is_unserved = finding.rule in _FAILS and not verdicts.served(
+            finding.api_version, finding.kind
+        )
+        if is_hook:
+            message += "; this is a hook, created by a rollback or uninstall of this revision"
+        elif finding.rule in _FAILS:
             message += (
-                "; this cluster lacks it too, so a helm upgrade of the release fails already"
-                if lacks
-                else "; the next helm upgrade of the release fails"
+                "; this cluster does not serve it either, so helm upgrade already fails"
+                if is_unserved
+                else "; the next helm upgrade of the release will fail"
             )
         yield msgspec.structs.replace(
-            found,
-            severity=found.severity.lowered if hook or lacks else found.severity,
+            finding,
+            severity=finding.severity.lowered if is_hook or is_unserved else finding.severity,
             path=f"helm/{release.namespace}/{release.name}",
-            namespace=found.namespace or release.namespace,
+            namespace=finding.namespace or release.namespace,
             message=message,
             grade="proven",
             evidence=(evidence,),

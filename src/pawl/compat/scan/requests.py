@@ -1,9 +1,12 @@
-"""Who calls an API that goes away: the API servers' metric joined with the hosts' audit logs.
+"""Identify the clients of removed APIs by joining API server metrics with audit logs.
 
-`apiserver_requested_deprecated_apis` says since an API server's start that somebody called, not
-who; the garbage collector and the namespace controller set it too. An audit record says who and
-when. So a record of a client is proven, a metric that no record explains is likely (stale where
-Kubernetes' own controllers set it by themselves), and one that only they explain is nothing.
+`apiserver_requested_deprecated_apis` shows that an API was called since the API server started, but
+not by whom. The garbage collector and the namespace controller also set it. Audit records identify
+the client and the time. The evidence is graded as follows:
+
+- A client's audit record is proven.
+- A metric without an audit record is likely, or stale if built-in controllers could have set it.
+- A metric that only Kubernetes' own requests explain is ignored.
 """
 
 from __future__ import annotations
@@ -20,22 +23,24 @@ from pawl.compat.scan.objects import OWN_MANAGERS, seconds
 from pawl.model.plural import counted, some
 
 AUDIT_DAYS = 7.0
-"""A call older than this is a hint only: whoever made it may be fixed since (a scan that holds
-every old record against a cluster for 30 days is the complaint about others)."""
+"""Calls older than this many days are graded as stale, because the client may have been fixed. A
+common complaint about other tools is that old records block a cluster for 30 days."""
 
 OWN_AGENT = "pawl/"
 
 
 def own_call(user: str, agent: str) -> bool:
-    """Kubernetes itself, by agent and identity together (an agent alone is anybody's word), or a
-    scan of pawl."""
+    """Return whether an API request came from pawl or from a Kubernetes component.
+
+    A component must match by both user agent and identity, because any client can set a user agent.
+    """
     if agent.startswith(OWN_AGENT):
         return True
     return user.startswith("system:") and agent.partition("/")[0] in OWN_MANAGERS
 
 
 class Requests:
-    """Collects calls and metrics, and joins them at the end."""
+    """Collects audit log calls and deprecated API metrics, and joins them into findings."""
 
     def __init__(self, verdicts: ApiVerdicts, now: float, audit_days: float = AUDIT_DAYS) -> None:
         self._lens, self._now, self._days = verdicts, now, audit_days
@@ -48,8 +53,8 @@ class Requests:
         if own_call(call.user, call.agent):
             self._own.add((call.host, call.api_version, call.resource))
         else:
-            found = (call.user, call.agent, call.api_version, call.resource)
-            self._calls[found].append(call)
+            client_key = (call.user, call.agent, call.api_version, call.resource)
+            self._calls[client_key].append(call)
 
     def requested(self, fact: Requested) -> None:
         self._metrics[fact.api_version, fact.resource][fact.host] = fact
@@ -58,18 +63,19 @@ class Requests:
         self._audited[fact.host].append(fact)
 
     def findings(self) -> Iterator[LintFinding]:
+        """Yield a finding for each identified API client and for each unexplained metric."""
         for (_, _, api_version, resource), calls in sorted(self._calls.items()):
             hosts = self._metrics.get((api_version, resource), {})
-            if found := self._client(calls, sorted(hosts)):
-                yield found
+            if finding := self._client(calls, sorted(hosts)):
+                yield finding
         for (api_version, resource), hosts in sorted(self._metrics.items()):
             if any(c[2:] == (api_version, resource) for c in self._calls):
                 continue
             unexplained = [
                 f for h, f in sorted(hosts.items()) if (h, api_version, resource) not in self._own
             ]
-            if unexplained and (found := self._unnamed(unexplained)):
-                yield found
+            if unexplained and (finding := self._unnamed(unexplained)):
+                yield finding
 
     def _verdict(self, api_version: str, resource: str, removed: str) -> LintFinding | None:
         kind = self._lens.kind(api_version, resource)
@@ -83,8 +89,8 @@ class Requests:
         if verdict is None:
             return None
         last = max(c.last for c in calls)
-        old = self._now - seconds(last) > self._days * 86400
-        grade: Grade = "stale" if old else "proven"
+        is_stale = self._now - seconds(last) > self._days * 86400
+        grade: Grade = "stale" if is_stale else "proven"
         verbs = sorted({v for c in calls for v in c.verbs})
         count = sum(c.count for c in calls)
         hosts = sorted({c.host for c in calls})
@@ -98,13 +104,13 @@ class Requests:
             evidence.append(f"from {some(addresses)}")
         if namespaces:
             evidence.append(f"in namespace {some(namespaces)}")
-        if old:
-            evidence.append(f"older than {self._days:g} days: it may be fixed since")
+        if is_stale:
+            evidence.append(f"older than {self._days:g} days, so the client may have been fixed")
         if metric:
-            evidence.append(f"counted by the API server on {some(metric, 5)} too")
+            evidence.append(f"also reported by the API server metrics on {some(metric, 5)}")
         return msgspec.structs.replace(
             verdict,
-            severity=verdict.severity.lowered if old else verdict.severity,
+            severity=verdict.severity.lowered if is_stale else verdict.severity,
             path=f"clients/{first.user}",
             name="",
             message=f"{verdict.message}; {first.agent or 'a client'} calls it as {first.user}",
@@ -119,34 +125,36 @@ class Requests:
             return None
         hosts = [f.host for f in facts]
         evidence = [f"apiserver_requested_deprecated_apis on {some(hosts, 5)}"]
-        quiet = True
-        swept = self._lens.preferred(first.api_version, first.resource)
-        if swept:
+        is_stale = True
+        is_preferred = self._lens.preferred(first.api_version, first.resource)
+        if is_preferred:
             evidence.append(
-                "Kubernetes' own garbage collector lists it in this version, so the metric alone "
-                "says nothing"
+                "the Kubernetes garbage collector lists this API version, so the metric alone is "
+                "inconclusive"
             )
         for host in hosts:
             logs = self._audited.get(host, [])
             start = min((a.first for a in logs if a.first), default="")
             if start:
-                evidence.append(f"the audit log of {host} has no record of it since {_when(start)}")
-                quiet = quiet and self._now - seconds(start) > self._days * 86400
-            else:
-                quiet = False
                 evidence.append(
-                    f"no audit log of {host} was read, so the client is not known: an audit policy "
-                    "at level Metadata for a day names it"
+                    f"the audit log of {host} has no matching request since {_when(start)}"
                 )
-        quiet = quiet or swept
+                is_stale = is_stale and self._now - seconds(start) > self._days * 86400
+            else:
+                is_stale = False
+                evidence.append(
+                    f"no audit log of {host} was read, so the client is unknown: to identify it, "
+                    "enable audit logging at level Metadata for a day"
+                )
+        is_stale = is_stale or is_preferred
         group, _, version = first.api_version.rpartition("/")
         name = ".".join(p for p in (first.resource, version, group) if p)
         return msgspec.structs.replace(
             verdict,
-            severity=verdict.severity.lowered if quiet else verdict.severity,
+            severity=verdict.severity.lowered if is_stale else verdict.severity,
             path=f"requests/{name}",
-            message=f"{verdict.message}; somebody has called it since the API server's start",
-            grade="stale" if quiet else "likely",
+            message=f"{verdict.message}; an unknown client called it since the API server started",
+            grade="stale" if is_stale else "likely",
             evidence=tuple(evidence),
         )
 

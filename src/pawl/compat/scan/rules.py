@@ -1,4 +1,4 @@
-"""What a scan may find: lint's rules and its own, each with the code that `pawl plan` shows."""
+"""The rules that a scan can report, including the lint rules, and their finding codes in a plan."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, Severity
 
 OWN_RULES = {
-    "kind-dropped": "Objects are stored whose kind the target does not serve in any version.",
-    "crd-stored-version": "A custom resource is still stored in a version that goes away.",
-    "crd-conversion-dead": "A conversion webhook does not answer: objects cannot be read.",
-    "apiservice-dead": "An aggregated API is unavailable: discovery and clean-up stall.",
-    "certificate-expiring": "A CA bundle that the API server trusts a backend by is near its end.",
-    "finalizer-stuck": "An object waits for its finalizers and is never deleted.",
-    "stored-unreadable": "Objects lie in etcd in a version that the target cannot read.",
+    "kind-dropped": "Objects exist of a kind that the target does not serve in any version.",
+    "crd-stored-version": "A custom resource may still be stored in an old version.",
+    "crd-conversion-dead": "A conversion webhook is unavailable, so objects cannot be read.",
+    "apiservice-dead": "An aggregated API is unavailable, which stalls discovery and cleanup.",
+    "certificate-expiring": "The CA bundle of a webhook or aggregated API is about to expire.",
+    "finalizer-stuck": "An object is stuck terminating because its finalizers do not complete.",
+    "stored-unreadable": "Objects are stored in etcd in a version that the target cannot read.",
 }
 
 RULES = {**LINT_RULES, **OWN_RULES}
@@ -47,55 +47,56 @@ CODES = {
     "flag-removed": "PAWL-U003",
     "plugin-removed": "PAWL-U004",
 }
-"""Rule -> the code of its finding in a plan. docs/findings.md holds them all."""
+"""Maps each scan rule to its finding code in a plan. docs/findings.md lists all codes."""
 
 REMEDIES = {
-    "kind-dropped": "Move what they do elsewhere and delete them before the upgrade.",
-    "crd-stored-version": "Rewrite every object (a storage migration), then drop the version from "
-    "status.storedVersions.",
-    "crd-conversion-dead": "Bring the webhook's pods back before anything else.",
-    "apiservice-dead": "Bring its backend back, or delete the APIService if it is left over.",
+    "kind-dropped": "Migrate to a replacement and delete these objects before the upgrade.",
+    "crd-stored-version": "Rewrite every object (a storage migration), then remove the version "
+    "from status.storedVersions.",
+    "crd-conversion-dead": "Restore the conversion webhook's pods first.",
+    "apiservice-dead": "Restore the backend, or delete the APIService if it is no longer used.",
     "webhook-rule-gone": "Add the versions that the target serves to the webhook's rules.",
     "certificate-expiring": "Renew the certificate and its CA bundle.",
-    "finalizer-stuck": "Bring back the controller that owns the finalizer; remove it by hand only "
-    "when that controller is gone for good.",
-    "stored-unreadable": "Write every object once more before the hop, which stores it anew: "
+    "finalizer-stuck": "Restore the controller that owns the finalizer. Only remove the finalizer "
+    "manually if that controller was permanently removed.",
+    "stored-unreadable": "Before the upgrade, rewrite every object to update its storage version: "
     "`kubectl get RESOURCE -A -o json | kubectl replace -f -`, or a StorageVersionMigration.",
 }
 
 KUBEADM_CONFIG = "live/kube-system/ConfigMap/kubeadm-config"
 MIGRATE = (
-    "On a control plane, with its kubeadm from before {minor}: `export "
+    "On a control plane node, with a kubeadm older than {minor}, run: `export "
     "KUBECONFIG=/etc/kubernetes/admin.conf; kubectl -n kube-system get configmap kubeadm-config "
     "-o jsonpath='{{.data.ClusterConfiguration}}' >old.yaml && kubeadm config migrate --old-config "
     "old.yaml --new-config new.yaml && kubeadm init phase upload-config kubeadm --config new.yaml`."
 )
-"""The configuration that kubeadm keeps in the cluster. `kubeadm upgrade` reads it, and only a
-kubeadm that still knows the old version can write it in the new one."""
+"""Instructions for migrating the kubeadm-config ConfigMap, which `kubeadm upgrade` reads. Only a
+kubeadm release that still supports the old version can convert it."""
 
 
 def remedy(finding: LintFinding) -> str:
+    """Return instructions for fixing a scan finding."""
     if text := REMEDIES.get(finding.rule):
         return text
     if (finding.rule, finding.path) == ("configuration-removed", KUBEADM_CONFIG):
         return MIGRATE.format(minor=finding.minor)
-    where = "the release" if finding.path.startswith("helm/") else "whoever writes or calls it"
+    subject = "the Helm release" if finding.path.startswith("helm/") else "the manifest or client"
     match finding.change:
         case "version":
-            return f"Change {where} to {finding.replacement}: only the apiVersion."
+            return f"Update {subject} to {finding.replacement}; only the apiVersion changes."
         case "fields":
-            to = finding.replacement or "the fields of the target"
-            return f"Change {where} to {to}; fields change too."
+            to = finding.replacement or "the fields that the target version supports"
+            return f"Update {subject} to {to}; some fields also change."
         case "none":
-            return f"Nothing takes its place: {where} must do without it."
+            return f"There is no replacement; remove this usage from {subject}."
         case _:
-            return f"Correct {where}."
+            return f"Fix {subject}."
 
 
 def plan_findings(findings: Iterable[LintFinding]) -> tuple[Finding, ...]:
-    """Return the findings that a plan carries.
+    """Convert scan findings to plan findings.
 
-    Those of the plan's own checks and mere information are left out.
+    Informational findings are omitted, as are those that the plan's own checks already report.
     """
     return tuple(
         Finding(
@@ -114,9 +115,9 @@ def plan_findings(findings: Iterable[LintFinding]) -> tuple[Finding, ...]:
 
 
 def plan_unread(report: Report) -> tuple[Unread, ...]:
-    """Return what the scan could not read, so that the plan is incomplete.
+    """Return the sources that the scan could not read, which make the plan incomplete.
 
-    What the observation has not read either is left out, because PAWL-H001 reports it.
+    Cluster state sources are omitted, because PAWL-H001 already reports them.
     """
     return tuple(
         Unread(source=n.path, why=n.why)

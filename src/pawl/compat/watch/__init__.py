@@ -1,8 +1,8 @@
-"""`pawl watch`, the pure part: what was seen, what is new, whom to tell, and the numbers.
+"""The pure logic of `pawl watch`: tracking findings, routing notifications and building metrics.
 
     inventory, scan ──> Sighting ──> state.compare ──> events ──> history (append-only)
                                                          │
                                notifications.due <── state.fold        ──> metrics.exposition
 
-Nothing here reads, sends or knows the time. docs/watch.md describes the whole.
+This package performs no I/O and does not read the clock. See docs/watch.md for an overview.
 """

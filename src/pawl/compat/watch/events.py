@@ -1,4 +1,4 @@
-"""What a watch writes down. The history is these, in order, and nothing is ever changed in it."""
+"""The events that `pawl watch` records in its append-only history."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from pawl.compat.watch.sighting import Sighting
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag=True, tag_field="event"):
-    """`at` in seconds since the epoch."""
+    """Base class for watch history events. `at` is the time in seconds since the epoch."""
 
     at: float
 
 
 class Looked(Event, frozen=True, kw_only=True):
-    """A round ended. `unread` names the sources that gave no answer."""
+    """A scan round completed. `unread` lists the sources that could not be read."""
 
     seconds: float
     server: str
@@ -24,30 +24,34 @@ class Looked(Event, frozen=True, kw_only=True):
 
 
 class Failed(Event, frozen=True, kw_only=True):
-    """A round gave nothing at all."""
+    """A scan round failed without producing any results."""
 
     why: str
 
 
 class Appeared(Event, frozen=True, kw_only=True):
+    """A scan reported a finding that was not already open."""
+
     sighting: Sighting
 
 
 class Changed(Event, frozen=True, kw_only=True):
-    """A finding that stands has another owner, or another remedy."""
+    """The owner or the remedy of an open finding changed."""
 
     sighting: Sighting
 
 
 class Gone(Event, frozen=True, kw_only=True):
-    """No longer seen by a complete round. If it comes back, it is new again."""
+    """A complete scan no longer reports a finding. If the finding recurs, it counts as new."""
 
     key: str
 
 
 class Told(Event, frozen=True, kw_only=True):
-    """A notification was delivered. `route` is where to; `keys` are the findings that were new in
-    it, none for a digest."""
+    """A notification was delivered to `route`.
+
+    `keys` identifies the new findings in the notification, and is empty for a digest.
+    """
 
     notification: str = ""
     route: str
@@ -56,7 +60,7 @@ class Told(Event, frozen=True, kw_only=True):
 
 
 class Undelivered(Event, frozen=True, kw_only=True):
-    """A notification did not get through; it is tried again in the next round."""
+    """A notification could not be delivered and will be retried in the next round."""
 
     notification: str = ""
     route: str

@@ -1,9 +1,8 @@
-"""Whom to tell what, and when: one notification for each owner and way, no finding twice.
+"""Decide which notifications to send. Each finding is announced once per owner and channel.
 
-A notification about something new goes out with the round that finds it, one for all that is new. A
-digest of everything that is open follows every `digest_days`, so that a forgotten finding is not
-forgotten for good; a notification about something new counts as one. The deadline is the planned
-upgrade's day.
+Each scan round sends one notification per owner and channel, covering all new findings. A digest of
+all open findings follows every `digest_days` as a reminder; a notification about new findings
+resets that timer. The deadline is the date of the planned upgrade.
 """
 
 from __future__ import annotations
@@ -27,12 +26,17 @@ from pawl.model.text import line
 DAY = 86_400.0
 NOBODY = "nobody known"
 _ADDRESS = re.compile(r"[\w.+'-]+@([\w.-]+)", re.ASCII)
-"""One address and nothing beside it: a mail server takes "eve@a.example,lea@b.example" for two."""
+"""Matches exactly one email address. A mail server would treat "eve@a.example,lea@b.example" as two
+recipients."""
 
 
 class FindingsNotification(Notification, frozen=True, kw_only=True):
-    """A notification about findings, of the kind "new" or "digest". `new` are those the way has not
-    had, `open` all that stand for it."""
+    """A notification about findings, of kind "new" or "digest".
+
+    Attributes:
+        new: The findings that have not been sent to this route before.
+        open: All open findings for this owner and route.
+    """
 
     new: tuple[Sighting, ...] = ()
     open: tuple[Sighting, ...] = ()
@@ -60,7 +64,7 @@ class FindingsNotification(Notification, frozen=True, kw_only=True):
         rest = [(s, day) for s, day in zip(self.open, self.since, strict=True) if s not in self.new]
         if rest:
             out += ["", "Still open:", *(f"{_entry(s)}\n  since {day}" for s, day in rest)]
-        out += ["", "Sent once for each finding by `pawl watch`; a digest repeats what is open."]
+        out += ["", "`pawl watch` sends each finding once, and repeats open findings in a digest."]
         return "\n".join(out) + "\n"
 
     def _due(self) -> str:
@@ -82,28 +86,31 @@ def due(
     digest_days: float = 7.0,
     mail: Mapping[str, tuple[str, ...]] | None = None,
 ) -> tuple[FindingsNotification, ...]:
-    """Return the notifications to send now.
+    """Return the notifications that are due at time `at`, in seconds since the epoch.
 
-    `mail` maps e-mail notifiers to the domains to which they may write: an annotation alone must
-    not send mail anywhere.
+    Args:
+        mail: The allowed recipient domains of each email notifier. This prevents an owner
+            annotation from sending email to arbitrary addresses.
     """
     by_route: dict[tuple[str, tuple[str, ...], str], list[Open]] = defaultdict(list)
-    for one in state.open.values():
-        owner = one.sighting.owner
-        for tell in ways(owner, ownership, mail or {}):
-            by_route[tell.notifier, tell.to, owner or NOBODY].append(one)
+    for finding in state.open.values():
+        owner = finding.sighting.owner
+        for contact in ways(owner, ownership, mail or {}):
+            by_route[contact.notifier, contact.to, owner or NOBODY].append(finding)
     notifications = []
-    for (notifier, to, owner), found in sorted(by_route.items(), key=lambda item: item[0]):
+    for (notifier, to, owner), open_findings in sorted(by_route.items(), key=lambda item: item[0]):
         notification = FindingsNotification(
             id="", kind="new", cluster=cluster, owner=owner, notifier=notifier, to=to,
             target=target, deadline=deadline, days_left=days_left(deadline, at),
         )  # fmt: skip
-        new = [o for o in found if notification.route not in o.told]
+        new = [o for o in open_findings if notification.route not in o.told]
         last = state.notified.get((owner, notification.route), 0.0)
         digest = digest_days > 0 and bool(last) and at - last >= digest_days * DAY
         if not new and not digest:
             continue
-        ordered = sorted(found, key=lambda o: (o.sighting.severity.rank, o.sighting.subject))
+        ordered = sorted(
+            open_findings, key=lambda o: (o.sighting.severity.rank, o.sighting.subject)
+        )
         notifications.append(
             msgspec.structs.replace(
                 notification,
@@ -118,8 +125,11 @@ def due(
 
 
 def ways(owner: str, ownership: Ownership, mail: Mapping[str, tuple[str, ...]]) -> tuple[Tell, ...]:
-    """How to reach an owner: by the ownership file, else by being an address of a known domain,
-    else by what the file says for everybody else."""
+    """Return the notification channels for an owner.
+
+    The owner's entry in the ownership file takes precedence. Otherwise, an owner that is an email
+    address in an allowed domain is emailed directly. All other owners use the default contacts.
+    """
     if owner in ownership.owners:
         return ownership.owners[owner]
     if address := _ADDRESS.fullmatch(owner):
@@ -130,7 +140,7 @@ def ways(owner: str, ownership: Ownership, mail: Mapping[str, tuple[str, ...]]) 
 
 
 def days_left(deadline: str, at: float) -> int | None:
-    """Whole days to the deadline's day (UTC); None without one."""
+    """Return the number of days until the deadline (UTC), or None if there is no deadline."""
     if not deadline:
         return None
     return (date.fromisoformat(deadline) - datetime.fromtimestamp(at, UTC).date()).days

@@ -1,4 +1,4 @@
-"""A finding as a watch keeps it: with a key that stays the same from round to round."""
+"""Findings as `pawl watch` tracks them, with keys that are stable across scan rounds."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, Severity
 
 _CHANGING = re.compile(r" \(last [^)]*\)|\d{4}-\d\d-\d\dT[\d:.]+Z?|\b\d+ (?:calls?|times|days)\b")
-"""Parts of a message that change although the thing said is the same."""
+"""Matches timestamps and counts in a message, which vary while the finding stays the same."""
 
 
 class Sighting(msgspec.Struct, frozen=True, kw_only=True):
-    """`source` is the command that says the same by hand; `minor` where it breaks, "" for unsaid.
+    """A finding from a scan or an inventory, with a stable identity.
 
-    `key` tells findings apart: what, about what, and how bad. A warning that becomes a blocker is
-    another finding, so its owner is told again.
+    Attributes:
+        key: A hash of the finding's type, subject and severity. A warning that becomes a blocker
+            gets a new key, so its owner is notified again.
+        source: The pawl command that reports this finding.
+        minor: The minor version in which the breakage occurs, or "" if unspecified.
     """
 
     key: str
@@ -37,8 +40,7 @@ class Sighting(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Round(msgspec.Struct, frozen=True, kw_only=True):
-    """One look at a cluster. `unread` makes it incomplete: then what it does not see may be there
-    all the same."""
+    """The result of one scan round. If `unread` is not empty, some findings may be missing."""
 
     sightings: tuple[Sighting, ...] = ()
     unread: tuple[Unread, ...] = ()
@@ -47,7 +49,7 @@ class Round(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def of_inventory(inventory: Inventory) -> tuple[Sighting, ...]:
-    """Warnings and blockers; what is only information is not worth anybody's mail."""
+    """Convert an inventory's warnings and blockers to tracked findings, omitting info findings."""
     owners: dict[str, str] = {c.ref: c.owner for c in inventory.clients}
     for client in inventory.clients:
         if client.release:
@@ -62,9 +64,11 @@ def of_inventory(inventory: Inventory) -> tuple[Sighting, ...]:
 def of_lint(
     findings: tuple[LintFinding, ...], ownership: Ownership | None = None
 ) -> tuple[Sighting, ...]:
-    """Of `pawl scan`: what counts, waivers applied. The object's own mark names its owner, else the
-    ownership file."""
-    owned = ownership or Ownership()
+    """Convert a scan's warnings and blockers to tracked findings, using the severity after waivers.
+
+    The owner comes from the object's annotations or labels, or else from the ownership file.
+    """
+    owner_rules = ownership or Ownership()
     return tuple(
         Sighting(
             key=_key(f.rule, str(f.counts), f.path, f.object, f.api_version, f.minor),
@@ -74,7 +78,7 @@ def of_lint(
             subject=f"{f.object} ({f.path})" if f.path else f.object,
             message=f.message,
             remedy=f"Use {f.replacement}." if f.replacement else "",
-            owner=f.owner or owned.of(f.kind, f.namespace, f.name),
+            owner=f.owner or owner_rules.of(f.kind, f.namespace, f.name),
             minor=f.minor,
         )
         for f in findings
@@ -83,9 +87,9 @@ def of_lint(
 
 
 def _of_finding(source: str, finding: Finding, owners: Mapping[str, str]) -> Sighting:
-    said = _CHANGING.sub("", finding.message)
+    stable_message = _CHANGING.sub("", finding.message)
     return Sighting(
-        key=_key(finding.code, str(finding.counts), finding.subject, said),
+        key=_key(finding.code, str(finding.counts), finding.subject, stable_message),
         source=source,
         code=finding.code,
         severity=finding.counts,

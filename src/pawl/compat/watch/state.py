@@ -1,4 +1,4 @@
-"""Where a watch stands, folded out of its history; and what a round changes in it."""
+"""Rebuild the state of `pawl watch` from its history, and compute the changes from a new scan."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pawl.compat.watch.sighting import Round, Sighting
 
 @dataclass(slots=True)
 class Open:
-    """A finding that stands. `told` holds the routes that have had it."""
+    """An unresolved finding. `told` contains the routes that have been notified about it."""
 
     sighting: Sighting
     since: float
@@ -29,8 +29,15 @@ class Open:
 
 @dataclass(slots=True)
 class State:
-    """`open` by key. `notified` is when each (owner, route) last had one, `delivered` and
-    `failed` count by notifier. `last` is the newest round that gave anything."""
+    """The state of `pawl watch`, derived from its event history.
+
+    Attributes:
+        open: The unresolved findings, by key.
+        notified: The time of the last notification for each (owner, route).
+        delivered: The number of delivered notifications, by notifier.
+        failed: The number of failed notifications, by notifier.
+        last: The most recent scan round that did not fail.
+    """
 
     open: dict[str, Open] = field(default_factory=dict)
     notified: dict[tuple[str, str], float] = field(default_factory=dict)
@@ -49,8 +56,8 @@ class State:
             case Appeared():
                 self.open[event.sighting.key] = Open(sighting=event.sighting, since=event.at)
             case Changed():
-                if held := self.open.get(event.sighting.key):
-                    held.sighting = event.sighting
+                if existing := self.open.get(event.sighting.key):
+                    existing.sighting = event.sighting
             case Gone():
                 self.open.pop(event.key, None)
             case Told():
@@ -69,6 +76,7 @@ class State:
 
 
 def fold(events: Iterable[AnyEvent]) -> State:
+    """Rebuild the watch state by applying the history events in order."""
     state = State()
     for event in events:
         state.apply(event)
@@ -76,32 +84,36 @@ def fold(events: Iterable[AnyEvent]) -> State:
 
 
 def notifier_of(route: str) -> str:
-    """Return the notifier's name in a route "name" or "name address"."""
+    """Return the notifier name from a route, which has the form "name" or "name address"."""
     return route.partition(" ")[0]
 
 
 def compare(state: State, seen: Round, at: float, seconds: float) -> tuple[AnyEvent, ...]:
-    """Return what a round changes.
+    """Compare a scan result with the current state, and return the events to record.
 
-    Invariant: an incomplete round resolves nothing, because what it did not read may hold what it
-    does not see.
+    An incomplete scan never resolves findings, because they may be in the sources that could not be
+    read.
+
+    Args:
+        at: The time when the scan finished, in seconds since the epoch.
+        seconds: The duration of the scan.
     """
     keys = {s.key for s in seen.sightings}
-    found: list[AnyEvent] = [
+    events: list[AnyEvent] = [
         Appeared(at=at, sighting=s)
         for s in {s.key: s for s in seen.sightings}.values()
         if s.key not in state.open
     ]
     for sighting in seen.sightings:
-        held = state.open.get(sighting.key)
-        if held and (held.sighting.owner, held.sighting.remedy) != (
+        existing = state.open.get(sighting.key)
+        if existing and (existing.sighting.owner, existing.sighting.remedy) != (
             sighting.owner,
             sighting.remedy,
         ):
-            found.append(Changed(at=at, sighting=sighting))
+            events.append(Changed(at=at, sighting=sighting))
     if not seen.unread:
-        found += [Gone(at=at, key=key) for key in state.open if key not in keys]
-    found.append(
+        events += [Gone(at=at, key=key) for key in state.open if key not in keys]
+    events.append(
         Looked(
             at=at,
             seconds=seconds,
@@ -111,4 +123,4 @@ def compare(state: State, seen: Round, at: float, seconds: float) -> tuple[AnyEv
             unread=tuple(u.source for u in seen.unread),
         )
     )
-    return tuple(found)
+    return tuple(events)

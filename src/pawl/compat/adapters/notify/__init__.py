@@ -1,4 +1,4 @@
-"""Notifiers: a webhook, a chat that takes Slack's format, and e-mail."""
+"""Notifiers for generic webhooks, Slack-compatible webhooks and email."""
 
 from pawl.compat.adapters.notify.email import EmailNotifier
 from pawl.compat.adapters.notify.factory import notifiers

@@ -1,6 +1,6 @@
-"""E-mail over SMTP with TLS: STARTTLS (587), or TLS from the first byte (465).
+"""Email notifications over SMTP, with STARTTLS (port 587) or implicit TLS (port 465).
 
-Without TLS neither a password nor findings are sent, except to this machine's own mail server.
+Passwords and findings are only sent unencrypted to a mail server on localhost.
 """
 
 from __future__ import annotations
@@ -20,11 +20,13 @@ from pawl.model.settings.watch import NotifierConfig
 
 
 class EmailNotifier:
+    """Sends notifications by email through an SMTP server."""
+
     def __init__(self, config: NotifierConfig, password: Secret | None) -> None:
         if config.tls == "none" and config.server not in LOOPBACK:
             raise ConfigError(
                 f"watch.notifiers: {config.name}",
-                ["tls: none is for a mail server on this machine only; use starttls or implicit"],
+                ["tls: none is only allowed for a server on localhost; use starttls or implicit"],
             )
         self._config, self._password = config, password
         self._context = ssl.create_default_context(cafile=config.ca or None)
@@ -36,13 +38,14 @@ class EmailNotifier:
     async def send(self, notification: Notification) -> None:
         if not notification.to:
             raise Undeliverable(f"notifier {self.name} has no address for {notification.owner}")
-        # smtplib blocks; the thread ends by its own timeouts even when the watch is stopped.
+        # smtplib blocks. If the watch is stopped, the thread still exits on its socket timeouts.
         await asyncio.to_thread(self._send, self.message(notification))
 
     def message(self, notification: Notification) -> EmailMessage:
-        """Return the notification as an e-mail.
+        """Build the email for a notification.
 
-        Raises `Undeliverable` for an address or subject that no header can hold.
+        Raises:
+            Undeliverable: An address or the subject is not a valid header value.
         """
         message = EmailMessage()
         try:
@@ -55,7 +58,7 @@ class EmailNotifier:
             message["X-Pawl-Notification"] = notification.kind
         except ValueError as error:
             raise Undeliverable(
-                f"notifier {self.name} cannot write to {', '.join(notification.to)!r}: {error}"
+                f"notifier {self.name} cannot send to {', '.join(notification.to)!r}: {error}"
             ) from None
         message.set_content(notification.text)
         return message
@@ -71,21 +74,25 @@ class EmailNotifier:
         except smtplib.SMTPRecipientsRefused as error:
             codes = {code for code, _ in error.recipients.values()}
             raise Undeliverable(
-                f"notifier {self.name}: the server refused every address ({codes})"
+                f"notifier {self.name}: the SMTP server rejected all recipients ({codes})"
             ) from None
         except smtplib.SMTPResponseException as error:
-            # The server's text is left out: after AUTH it may repeat what it was sent.
+            # Omit the server's response text, because after AUTH it may echo the credentials.
             raise Undeliverable(
-                f"notifier {self.name}: the server answered {error.smtp_code}"
+                f"notifier {self.name}: the SMTP server returned {error.smtp_code}"
             ) from None
         except (smtplib.SMTPException, OSError, ValueError) as error:
             kind = type(error).__name__
-            raise Undeliverable(f"notifier {self.name} was not reached ({kind})") from None
+            raise Undeliverable(f"notifier {self.name} is unreachable ({kind})") from None
         if refused:
-            raise Undeliverable(f"notifier {self.name}: refused for {', '.join(refused)}")
+            raise Undeliverable(
+                f"notifier {self.name}: the SMTP server rejected {', '.join(refused)}"
+            )
 
     def _connect(self) -> smtplib.SMTP:
-        to = self._config
-        if to.tls == "implicit":
-            return smtplib.SMTP_SSL(to.server, to.port, timeout=to.timeout, context=self._context)
-        return smtplib.SMTP(to.server, to.port, timeout=to.timeout)
+        config = self._config
+        if config.tls == "implicit":
+            return smtplib.SMTP_SSL(
+                config.server, config.port, timeout=config.timeout, context=self._context
+            )
+        return smtplib.SMTP(config.server, config.port, timeout=config.timeout)

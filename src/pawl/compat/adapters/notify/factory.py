@@ -1,4 +1,4 @@
-"""The notifiers of pawl.yaml, with their secrets fetched. All mistakes are told at once."""
+"""Create the notifiers that are configured in pawl.yaml, and load their secrets."""
 
 from __future__ import annotations
 
@@ -19,21 +19,31 @@ def notifiers(
     agent: str,
     environment: Mapping[str, str] | None = None,
 ) -> dict[str, Notifier]:
-    """By name. Raises ConfigError with every notifier that cannot be used."""
-    found: dict[str, Notifier] = {}
+    """Create the configured notifiers and return them by name.
+
+    Args:
+        agent: The User-Agent header for webhook requests.
+        environment: The environment variables to read secrets from. Defaults to `os.environ`.
+
+    Raises:
+        ConfigError: One or more notifiers are misconfigured. The error lists all of them.
+    """
+    by_name: dict[str, Notifier] = {}
     problems: list[str] = []
-    for one in configured:
+    for config in configured:
         try:
-            made = _one(one, agent, os.environ if environment is None else environment)
+            notifier = _one(config, agent, os.environ if environment is None else environment)
         except ConfigError as error:
-            problems += [f"{one.name}: {problem}" for problem in error.problems]
+            problems += [f"{config.name}: {problem}" for problem in error.problems]
         except OSError as error:
-            problems.append(f"{one.name}: ca {one.ca} cannot be read: {error.strerror or error}")
+            problems.append(
+                f"{config.name}: ca {config.ca} cannot be read: {error.strerror or error}"
+            )
         else:
-            found[one.name] = made
+            by_name[config.name] = notifier
     if problems:
         raise ConfigError("watch.notifiers", problems)
-    return found
+    return by_name
 
 
 def _one(one: NotifierConfig, agent: str, environment: Mapping[str, str]) -> Notifier:
@@ -44,10 +54,12 @@ def _one(one: NotifierConfig, agent: str, environment: Mapping[str, str]) -> Not
             raise ConfigError(where, [f"{key} is missing" for key in missing])
         password = secret(one.name, "password", one.password_file, one.password_env, environment)
         if bool(one.user) != bool(password):
-            raise ConfigError(where, ["user and password_file (or password_env) go together"])
+            raise ConfigError(
+                where, ["user and password_file (or password_env) must be set together"]
+            )
         return EmailNotifier(one, password)
     url = secret(one.name, "url", one.url_file, one.url_env, environment)
     if url is None:
-        raise ConfigError(where, ["name its URL's place: url_file or url_env"])
-    make = SlackNotifier if one.kind == "slack" else WebhookNotifier
-    return make(one.name, url, timeout=one.timeout, ca=one.ca, agent=agent)
+        raise ConfigError(where, ["the webhook URL is missing; set url_file or url_env"])
+    notifier_class = SlackNotifier if one.kind == "slack" else WebhookNotifier
+    return notifier_class(one.name, url, timeout=one.timeout, ca=one.ca, agent=agent)

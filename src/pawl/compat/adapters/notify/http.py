@@ -1,7 +1,7 @@
-"""Webhooks: pawl's own JSON, or a text in Slack's format (Mattermost and others take it too).
+"""Webhook notifiers that post pawl's JSON format or Slack's format, which Mattermost also accepts.
 
-The URL is the secret. It is sent nowhere but to its host, redirects are not followed, and errors
-carry the status or the kind of failure alone. `Idempotency-Key` is the notification's id.
+The webhook URL is a secret, so redirects are not followed and errors only include the HTTP status
+or the exception type. The `Idempotency-Key` header carries the notification ID.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from pawl.model.errors import ConfigError
 from pawl.model.notification import Notification
 
 MOST_TEXT = 3_500
-"""Slack cuts a message at 4,000 characters (docs.slack.dev, chat.postMessage); pawl cuts it before,
-at the end of a line, and says so."""
+"""Slack truncates messages at 4,000 characters (docs.slack.dev, chat.postMessage). pawl truncates
+earlier, at a line break, and marks the message as truncated."""
 
 
 class WebhookNotifier:
-    """Posts a notification as JSON: all of its fields, with `subject` and `text`."""
+    """Posts a notification to a webhook as JSON, with all its fields plus `subject` and `text`."""
 
     def __init__(
         self, name: str, url: Secret, *, timeout: float = 10.0, ca: str = "", agent: str = "pawl"
@@ -36,7 +36,7 @@ class WebhookNotifier:
         if parts.scheme != "https" and parts.hostname not in LOOPBACK:
             raise ConfigError(
                 f"watch.notifiers: {name}",
-                ["its URL is not https; findings name what is weak, so they travel encrypted"],
+                ["the webhook URL must use https, because findings reveal cluster weaknesses"],
             )
         self._url = url
         self._timeout = timeout
@@ -48,11 +48,12 @@ class WebhookNotifier:
         return self._name
 
     def body(self, notification: Notification) -> Any:
-        plain = msgspec.to_builtins(notification)
-        return {"schema": 1, **plain, "subject": notification.subject, "text": notification.text}
+        """Return the JSON payload for a notification."""
+        fields = msgspec.to_builtins(notification)
+        return {"schema": 1, **fields, "subject": notification.subject, "text": notification.text}
 
     async def send(self, notification: Notification) -> None:
-        with logged("http", f"POST to notifier {self._name}"):  # its URL is a secret
+        with logged("http", f"POST to notifier {self._name}"):  # the URL is a secret
             await self._post(notification)
 
     async def _post(self, notification: Notification) -> None:
@@ -72,18 +73,18 @@ class WebhookNotifier:
                 ) as client,
                 client.stream(
                     "POST", self._url.reveal(), content=content, headers=headers
-                ) as answer,  # which is not read: only its status counts
+                ) as response,  # only the status is used; the body is not read
             ):
-                status = answer.status_code
+                status = response.status_code
         except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
             kind = type(error).__name__
-            raise Undeliverable(f"notifier {self._name} was not reached ({kind})") from None
+            raise Undeliverable(f"notifier {self._name} is unreachable ({kind})") from None
         if not 200 <= status < 300:
-            raise Undeliverable(f"notifier {self._name} answered HTTP {status}")
+            raise Undeliverable(f"notifier {self._name} returned HTTP {status}")
 
 
 class SlackNotifier(WebhookNotifier):
-    """Posts `{"text": …}`, with the three characters escaped that Slack's format reserves."""
+    """Posts a notification as a Slack message, escaping the reserved characters &, < and >."""
 
     def body(self, notification: Notification) -> Any:
         text = f"{notification.subject}\n{notification.text}"

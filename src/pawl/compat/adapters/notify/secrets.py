@@ -1,6 +1,6 @@
-"""Secrets of notifiers: out of a file that only its owner may read, or the environment.
+"""Load notifier secrets from an environment variable or from a file that only its owner can read.
 
-They never stand in pawl.yaml, and no error, log or event ever holds one.
+Secrets are never stored in pawl.yaml, and never appear in errors, logs or events.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 
 
 class Secret:
-    """A text that does not show itself."""
+    """A string that is redacted when it is printed or logged."""
 
     def __init__(self, value: str) -> None:
         self._value = value
@@ -32,13 +32,21 @@ class Secret:
 def secret(
     notifier: str, what: str, file: str, variable: str, environment: Mapping[str, str]
 ) -> Secret | None:
-    """Return the secret in `<what>_file` or `<what>_env`; None if neither is set.
+    """Load a notifier's secret from a file or an environment variable.
 
-    Raises ConfigError if both are set, or the secret cannot be read.
+    Args:
+        what: The prefix of the two settings, such as "url" for `url_file` and `url_env`.
+
+    Returns:
+        The secret, or None if neither setting is set.
+
+    Raises:
+        ConfigError: Both settings are set, or the secret is unreadable, empty or accessible to
+            other users.
     """
     where = f"watch.notifiers: {notifier}"
     if file and variable:
-        raise ConfigError(where, [f"give {what}_file or {what}_env, not both"])
+        raise ConfigError(where, [f"set either {what}_file or {what}_env, not both"])
     if variable:
         value = environment.get(variable, "").strip()
         if not value:
@@ -51,11 +59,11 @@ def secret(
         mode = path.stat().st_mode
         value = path.read_text(encoding="utf-8-sig").strip()
     except (OSError, UnicodeDecodeError) as error:
-        reason = getattr(error, "strerror", None) or "it is not text"
+        reason = getattr(error, "strerror", None) or "the file is not UTF-8 text"
         raise ConfigError(where, [f"{what}_file {path} cannot be read: {reason}"]) from None
     if mode & _OTHERS:
         raise ConfigError(
-            where, [f"{what}_file {path} holds a secret but others may read it; chmod 600 {path}"]
+            where, [f"{what}_file {path} is accessible to other users; run chmod 600 {path}"]
         )
     if not value:
         raise ConfigError(where, [f"{what}_file {path} is empty"])

@@ -1,4 +1,4 @@
-"""A live cluster's evidence: metadata of its objects, Helm releases, metrics, audit logs."""
+"""Read scan data from a live cluster: object metadata, Helm releases, metrics and audit logs."""
 
 from pawl.compat.adapters.scan.audit import Logs
 from pawl.compat.adapters.scan.live import LiveScan, Server

@@ -1,9 +1,9 @@
-"""Audit logs: on the hosts over SSH, or as local files that somebody has fetched.
+"""Read API server audit logs, from hosts over SSH or from local files.
 
-Who reads says which strings make a record matter. On a host the bytes are looked at where they lie
-(`grep -F`), and only such records travel; a local file is searched block by block. Who names no
-strings learns of every client: a host then counts its records itself. Memory depends on the number
-of clients, not of records.
+The caller passes search strings that select the relevant records. A remote log is filtered on its
+host with `grep -F`, so only matching records are transferred. A local file is searched block by
+block. Without search strings, all clients are reported, and each host aggregates its own records.
+Memory use depends on the number of clients, not on the number of records.
 """
 
 from __future__ import annotations
@@ -30,28 +30,29 @@ if TYPE_CHECKING:
 SCRIPT = resources.files("pawl.compat.adapters.scan").joinpath("audit.sh").read_text()
 BLOCK = 4 << 20
 MOST = 200_000
-"""Records of one file that are read: about 200 MB, far more than any list of clients needs."""
+"""Maximum number of records to read per file: about 200 MB, which is ample to identify clients."""
 SECONDS = 480.0
 FILE_SECONDS = 120
-"""How long one file may take on a host; to count the clients in 1 GB takes mawk some 20 s."""
+"""Timeout for reading one audit log file on a host. mawk aggregates 1 GB in about 20 seconds."""
 FLAG = "--audit-log-path="
 UNKNOWN = "?"
 IN_CONTAINER = "(container)"
 
 
 class AuditLog(msgspec.Struct, frozen=True, kw_only=True):
-    """Where an API server writes its audit log: a path on `host`, "" for nowhere."""
+    """The location of an API server's audit log. `path` is "" if audit logging is disabled."""
 
     host: str
     path: str
 
 
 def of_flags(host: str, flags: Sequence[str], host_path: str | None = None) -> AuditLog:
-    """Return the audit log that an API server's flags name. "-" is its standard output.
+    """Return the audit log location that an API server's flags configure. "-" means stdout.
 
     Args:
-        flags: The API server's flags; empty if they were not found.
-        host_path: For a static pod, the log's path on the host, or "" if it has none.
+        flags: The API server's flags, or an empty sequence if they were not found.
+        host_path: For a static pod, the log's path on the host, or "" if it is not on a hostPath
+            volume.
     """
     if host_path is not None:
         return AuditLog(host=host, path=host_path or IN_CONTAINER)
@@ -63,8 +64,10 @@ def of_flags(host: str, flags: Sequence[str], host_path: str | None = None) -> A
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Logs:
-    """All audit logs of a cluster: `files` that were fetched, and those that lie on `hosts`, with
-    rotated files of the last `days`."""
+    """Reads a cluster's audit logs from local `files` and from `hosts`.
+
+    On hosts, rotated files from the last `days` days are included.
+    """
 
     files: Sequence[Path] = ()
     hosts: Sequence[AuditLog] = ()
@@ -72,14 +75,17 @@ class Logs:
     days: float = 7.0
 
     async def read(self, wanted: Sequence[bytes] = ()) -> AsyncIterator[tuple[ScanFact, ...]]:
-        """Yield the calls whose records hold a string of `wanted`, without strings all of them."""
+        """Yield the API calls whose audit records contain one of the search strings.
+
+        If there are no search strings, all calls are included.
+        """
         if not self.files and not self.hosts:
-            yield (Note(text="no audit log was looked at: clients cannot be named"),)
+            yield (Note(text="no audit log was read, so API clients cannot be identified"),)
         for path in self.files:
             yield await asyncio.to_thread(local, path, wanted)
         if self.connections is not None:
-            read = [remote(self.connections, log, wanted, self.days) for log in self.hosts]
-            for facts in await asyncio.gather(*read):
+            readers = [remote(self.connections, log, wanted, self.days) for log in self.hosts]
+            for facts in await asyncio.gather(*readers):
                 yield facts
 
 
@@ -89,26 +95,27 @@ NO_LOGS = Logs()
 async def remote(
     connections: Connections, log: AuditLog, wanted: Sequence[bytes], days: float
 ) -> tuple[ScanFact, ...]:
-    """Read the calls in a host's audit log, with rotated files of the last `days`."""
+    """Read the API calls in a host's audit log, including rotated files of the last `days` days."""
     where = f"hosts/{log.host}{log.path}"
     if log.path == UNKNOWN:
-        why = "the API server's flags were not found (`layout.flags`), so neither was its audit log"
+        why = "cannot locate the audit log: the API server's flags were not found (`layout.flags`)"
         return (Missed(where=f"hosts/{log.host}", why=why),)
     if not log.path.startswith("/"):
-        how = "writes its audit log to its output" if log.path else "has no audit log"
+        problem = "writes its audit log to stdout" if log.path else "has no audit log"
         if log.path == IN_CONTAINER:
-            how = "writes its audit log outside any hostPath volume"
+            problem = "writes its audit log outside any hostPath volume"
         return (
             Note(
-                text=f"the API server on {log.host} {how}: who calls deprecated APIs there can "
-                "only be counted, not named (--audit-log-path and a policy at level Metadata)"
+                text=f"the API server on {log.host} {problem}, so clients of deprecated APIs "
+                "cannot be identified there (set --audit-log-path and an audit policy at level "
+                "Metadata)"
             ),
         )
     limits = (int(days) + 1, FILE_SECONDS, MOST)
     argv = ["/bin/sh", "-s", "--", log.path, *map(str, limits)]
-    for needle in wanted:
-        argv += ["-e", needle.decode()]
-    reading = _Reading(log.host)
+    for pattern in wanted:
+        argv += ["-e", pattern.decode()]
+    parser = _Reading(log.host)
     try:
         async with connections.process(log.host, argv, timeout=SECONDS) as process:
             process.stdin.write(SCRIPT.encode())
@@ -116,17 +123,17 @@ async def remote(
             lines = Lines(log.host)
             while chunk := await process.stdout.read(BLOCK):
                 for line in lines.of(chunk):
-                    reading.line(line)
+                    parser.line(line)
             await process.wait_closed()
     except PawlError as error:
-        return (Missed(where=where, why=str(error)), *reading.facts())
-    if not reading.ended:
-        reading.missed.append(Missed(where=where, why="the reading of it broke off"))
-    return reading.facts()
+        return (Missed(where=where, why=str(error)), *parser.facts())
+    if not parser.ended:
+        parser.missed.append(Missed(where=where, why="reading the audit log was interrupted"))
+    return parser.facts()
 
 
 class _Reading:
-    """The lines that audit.sh prints."""
+    """Parses the output of audit.sh from one host."""
 
     def __init__(self, host: str) -> None:
         self.host, self.ended = host, False
@@ -144,13 +151,13 @@ class _Reading:
                 self.missed.append(
                     Missed(
                         where=f"hosts/{self.host}{file}",
-                        why=f"it holds more than {MOST:,} calls of deprecated APIs; the rest of "
-                        "the file was not read",
+                        why=f"the audit log has more than {MOST:,} calls to deprecated APIs; the "
+                        "rest of the file was skipped",
                     )
                 )
             return
-        mark, _, value = line.partition(b"\t")
-        match mark:
+        marker, _, value = line.partition(b"\t")
+        match marker:
             case b"#file":
                 self._records = 0
                 self._files.append(Audited(host=self.host, file=value.decode(errors="replace")))
@@ -161,8 +168,8 @@ class _Reading:
                 file = value.decode(errors="replace")
                 self._files = [f for f in self._files if f.file != file]
                 why = (
-                    f"the audit log cannot be read there, or not in {FILE_SECONDS} s: is it the "
-                    "right path, may sudo read it?"
+                    f"the audit log is unreadable or took longer than {FILE_SECONDS} s to read; "
+                    "check the path and that it is readable with sudo"
                 )
                 self.missed.append(Missed(where=f"hosts/{self.host}{file}", why=why))
             case b"#end":
@@ -180,36 +187,47 @@ class _Reading:
 
 
 def local(path: Path, wanted: Sequence[bytes]) -> tuple[ScanFact, ...]:
-    """Read the calls in a local audit log (gzip by its name); the file's name is the host."""
+    """Read the API calls in a local audit log, which is decompressed if its name ends in .gz.
+
+    The file's path is used as the host name in the results.
+    """
     calls = Calls(str(path))
-    first = ""
+    first_timestamp = ""
     try:
         with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
             for block in blocks(file):
-                first = first or time_of(block)
+                first_timestamp = first_timestamp or time_of(block)
                 for line in matching(block, wanted):
                     calls.add(line)
     except (OSError, EOFError, zlib.error, Unreachable) as error:
         why = getattr(error, "strerror", None) or str(error)
         return (Missed(where=str(path), why=f"the audit log cannot be read: {why}"), *calls.facts())
-    why = "" if first else "it holds no audit records (JSON, one on a line)"
+    why = (
+        ""
+        if first_timestamp
+        else "the file contains no audit records (expected one JSON object per line)"
+    )
     if calls.unparsable:
         why = f"{calls.unparsable} audit records could not be parsed"
     if why:
         return (*calls.facts(), Missed(where=str(path), why=why))
-    return (*calls.facts(), Audited(host=str(path), file=str(path), first=first))
+    return (*calls.facts(), Audited(host=str(path), file=str(path), first=first_timestamp))
 
 
 def blocks(file: BinaryIO | gzip.GzipFile, size: int = BLOCK) -> Iterator[bytes]:
-    """Yield blocks of whole lines; a line longer than a block makes a longer one. Raises
-    Unreachable for one of more than `LONGEST` bytes: a packed log may unpack to anything."""
+    """Read a file in blocks of about `size` bytes that end on line boundaries.
+
+    Raises:
+        Unreachable: A line is longer than `LONGEST` bytes. The limit is needed because a compressed
+            log can expand to any size.
+    """
     rest = b""
     while block := file.read(size):
         cut = block.rfind(b"\n") + 1
         if not cut:
             rest += block
             if len(rest) > LONGEST:
-                raise Unreachable(f"it has a line of over {LONGEST >> 20} MB")
+                raise Unreachable(f"a line is longer than {LONGEST >> 20} MB")
             continue
         yield rest + block[:cut] if rest else block[:cut]
         rest = block[cut:]

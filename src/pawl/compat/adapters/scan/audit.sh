@@ -1,16 +1,23 @@
-# What an audit log holds, newest file first, for pawl's scan and inventory.
-# Reads only, at the lowest priority, each file for at most SECONDS. Prints "#file<TAB>NAME", the
-# file's first record as "#first<TAB>RECORD", then the records that hold one of the strings, at most
-# MOST; without strings one short record for each client, with the "count" of those that it stands
-# for. "#unread<TAB>NAME" for what cannot be read (to its end), and "#end".
-# usage: sh -s -- LOG DAYS SECONDS MOST [-e STRING]...
+# Extract records from an API server audit log and its rotated files, newest file first, for
+# `pawl scan` and `pawl inventory`. The script is read-only, runs at the lowest CPU priority and
+# spends at most SECONDS on each file.
+#
+# usage: sh -s -- LOG DAYS SECONDS MAX_RECORDS [-e STRING]...
+#
+# Output:
+#   #file<TAB>NAME     starts a file
+#   #first<TAB>RECORD  the file's first record
+#   RECORD...          up to MAX_RECORDS records that contain one of the strings; without strings,
+#                      one summary record per client, with the number of requests in "count"
+#   #unread<TAB>NAME   the file could not be read completely
+#   #end               all files were processed
 LC_ALL=C
 export LC_ALL
 log=$1 days=$2 seconds=$3 most=$4
 shift 4
 renice -n 19 -p $$ >/dev/null 2>&1
 
-# The key of a client is the JSON of what is told of it, copied from the record as it stands there.
+# Records are grouped by the JSON fields that identify a client, copied verbatim from the record.
 # shellcheck disable=SC2016 # awk expands these
 clients='
 BEGIN {
@@ -65,6 +72,6 @@ esac
 		timeout "$seconds" "$@" <"$file"
 		;;
 	esac
-	[ $? -le 1 ] || printf '#unread\t%s\n' "$file" # 1: grep has found none
+	[ $? -le 1 ] || printf '#unread\t%s\n' "$file" # grep exits with 1 if nothing matches
 done
 printf '#end\n'

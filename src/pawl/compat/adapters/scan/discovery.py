@@ -1,7 +1,8 @@
-"""Which resources the cluster serves, in which versions, and through which of them to read.
+"""Discover the API resources that a cluster serves, and choose the version to list each in.
 
-Aggregated discovery (1.27 on, KEP-3352) answers in two requests; before that each group version is
-asked. Discovery is no request for a resource, so it never sets the deprecated-API metric.
+Aggregated discovery (Kubernetes 1.27 and later, KEP-3352) takes two requests. On older clusters,
+each group version is queried separately. Discovery requests do not access resources, so they never
+set the deprecated API metric.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ ACCEPT = (
 )
 
 SKIPPED = ("events", "componentstatuses")
-"""Events end by themselves and are many; ComponentStatus is not stored."""
+"""Resources that are not scanned. Events are numerous and expire; ComponentStatus is not stored."""
 SKIPPED_GROUPS = ("metrics.k8s.io", "custom.metrics.k8s.io", "external.metrics.k8s.io")
-"""Groups whose objects are computed by an adapter and were never written by anybody."""
+"""API groups that are not scanned, because a metrics adapter computes their objects on request."""
 
 
 class Resource(msgspec.Struct, frozen=True, kw_only=True):
-    """One resource in one version. `order` counts from the version that the server prefers."""
+    """An API resource in one version. `order` is 0 for the version that the API server prefers."""
 
     group: str
     version: str
@@ -81,7 +82,7 @@ class _Group(msgspec.Struct, rename="camel"):
 
 
 class _Discovery(msgspec.Struct):
-    """Either kind of answer: `items` when aggregated, `groups` or `versions` when not."""
+    """A discovery response: `items` for aggregated discovery, otherwise `groups` or `versions`."""
 
     kind: str = ""
     items: tuple[_Group, ...] = ()
@@ -94,37 +95,46 @@ class _Resources(msgspec.Struct):
 
 
 async def discover(client: KubeClient) -> tuple[tuple[Resource, ...], tuple[Missed, ...]]:
-    """Every resource in every served version. Raises PawlError when nothing can be learnt."""
-    core, rest = await asyncio.gather(*(_ask(client, path) for path in ("/api", "/apis")))
-    found: list[Resource] = []
-    missed: list[Missed] = []
-    separate: list[tuple[str, str, int]] = []
-    for answer in (core, rest):
-        for group in answer.items:
+    """Discover all API resources in all served versions.
+
+    Returns:
+        The resources, and an entry for each group version whose discovery failed.
+
+    Raises:
+        PawlError: The request for /api or /apis failed.
+    """
+    core, named_groups = await asyncio.gather(*(_ask(client, path) for path in ("/api", "/apis")))
+    resources: list[Resource] = []
+    failures: list[Missed] = []
+    unaggregated: list[tuple[str, str, int]] = []
+    for response in (core, named_groups):
+        for group in response.items:
             for order, version in enumerate(group.versions):
                 if version.freshness == "Stale":
-                    missed.append(
+                    failures.append(
                         _missed(group.metadata.name, version.version, "its backend is unavailable")
                     )
-                found += _resources(group.metadata.name, version.version, version.resources, order)
-        for group in answer.groups:
+                resources += _resources(
+                    group.metadata.name, version.version, version.resources, order
+                )
+        for group in response.groups:
             preferred = group.preferred_version.version if group.preferred_version else ""
             ordered = sorted(group.versions, key=lambda v: v.version != preferred)
-            separate += [(group.name, v.version, order) for order, v in enumerate(ordered)]
-        separate += [("", version, order) for order, version in enumerate(answer.versions)]
+            unaggregated += [(group.name, v.version, order) for order, v in enumerate(ordered)]
+        unaggregated += [("", version, order) for order, version in enumerate(response.versions)]
 
-    async def one(group: str, version: str, order: int) -> None:
+    async def discover_version(group: str, version: str, order: int) -> None:
         root = f"/apis/{group}/{version}" if group else f"/api/{version}"
         try:
-            answer = await client.get(root, _Resources)
+            response = await client.get(root, _Resources)
         except PawlError as error:
-            missed.append(_missed(group, version, str(error)))
+            failures.append(_missed(group, version, str(error)))
             return
-        plain = [r for r in answer.resources if "/" not in r.name]
-        found.extend(_resources(group, version, plain, order))
+        plain = [r for r in response.resources if "/" not in r.name]
+        resources.extend(_resources(group, version, plain, order))
 
-    await asyncio.gather(*(one(*which) for which in separate))
-    return tuple(found), tuple(missed)
+    await asyncio.gather(*(discover_version(*group_version) for group_version in unaggregated))
+    return tuple(resources), tuple(failures)
 
 
 async def _ask(client: KubeClient, path: str) -> _Discovery:
@@ -132,7 +142,7 @@ async def _ask(client: KubeClient, path: str) -> _Discovery:
     try:
         return msgspec.json.decode(body, type=_Discovery)
     except msgspec.DecodeError as error:
-        raise PawlError(f"the API's answer to {path} cannot be read: {error}") from error
+        raise PawlError(f"cannot decode the API server's response to {path}: {error}") from error
 
 
 def _resources(
@@ -153,22 +163,22 @@ def _resources(
 
 def _missed(group: str, version: str, why: str) -> Missed:
     name = f"{group}/{version}" if group else version
-    return Missed(where=f"live/{name}", why=f"the resources of {name} are not known: {why}")
+    return Missed(where=f"live/{name}", why=f"API discovery failed for {name}: {why}")
 
 
 def served(resources: Iterable[Resource]) -> list[Served]:
-    """As facts."""
+    """Convert discovered API resources to scan facts, marking the preferred version of each."""
     listed = list(resources)
-    first: dict[tuple[str, str], int] = {}
+    best_order: dict[tuple[str, str], int] = {}
     for r in listed:
         name = r.group, r.resource
-        first[name] = min(r.order, first.get(name, r.order))
+        best_order[name] = min(r.order, best_order.get(name, r.order))
     return [
         Served(
             api_version=r.api_version,
             kind=r.kind,
             resource=r.resource,
-            preferred=r.listable and r.order == first[r.group, r.resource],
+            preferred=r.listable and r.order == best_order[r.group, r.resource],
         )
         for r in listed
     ]
@@ -177,17 +187,21 @@ def served(resources: Iterable[Resource]) -> list[Served]:
 def to_list(
     resources: Iterable[Resource], deprecated: Callable[[Resource], bool]
 ) -> tuple[tuple[Resource, ...], tuple[Resource, ...]]:
-    """Each stored resource once, through the version that the server prefers among those that are
-    not deprecated; and those that have no such version, which must not be touched."""
+    """Choose one API version in which to list each stored resource.
+
+    Returns:
+        The resources to list, each in its most preferred non-deprecated version, and the resources
+            that must be skipped because all their versions are deprecated.
+    """
     by_name: dict[tuple[str, str], list[Resource]] = {}
     for r in resources:
         if r.listable and r.resource not in SKIPPED and r.group not in SKIPPED_GROUPS:
             by_name.setdefault((r.group, r.resource), []).append(r)
-    chosen, left = [], []
+    chosen, skipped = [], []
     for versions in by_name.values():
-        live = sorted((r for r in versions if not deprecated(r)), key=lambda r: r.order)
-        if live:
-            chosen.append(live[0])
+        current = sorted((r for r in versions if not deprecated(r)), key=lambda r: r.order)
+        if current:
+            chosen.append(current[0])
         else:
-            left.append(versions[0])
-    return tuple(chosen), tuple(left)
+            skipped.append(versions[0])
+    return tuple(chosen), tuple(skipped)

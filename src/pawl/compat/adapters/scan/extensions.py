@@ -1,6 +1,7 @@
-"""CRDs, aggregated APIs and admission webhooks, with the state of the pods behind them.
+"""Read CRDs, aggregated APIs and admission webhooks, and the readiness of their backends.
 
-All through v1, and of each only the fields that are judged: a CRD's schema can be a megabyte.
+All requests use the v1 APIs. Only the fields that the scan evaluates are decoded, because a CRD's
+schema can be a megabyte in size.
 """
 
 from __future__ import annotations
@@ -53,25 +54,34 @@ class _ApiService(Api, frozen=True, kw_only=True):
 async def definitions(
     client: KubeClient,
 ) -> tuple[tuple[ScanFact, ...], frozenset[tuple[str, str]]]:
-    """Facts of every CRD, and the (apiVersion, kind)s that their owners mark as deprecated: a
-    request for one of those would set the metric. Raises PawlError."""
-    found = await client.every(PATHS["CustomResourceDefinition"], CrdObject, FEW)
+    """Read all CustomResourceDefinitions.
+
+    Returns:
+        The scan facts, and the (apiVersion, kind) pairs that the CRDs mark as deprecated.
+            Requesting one of these would set the deprecated API metric.
+
+    Raises:
+        PawlError: An API request failed.
+    """
+    crds = await client.every(PATHS["CustomResourceDefinition"], CrdObject, FEW)
     deprecated: set[tuple[str, str]] = set()
-    backends: dict[str, Backend] = {}  # a provider has one webhook for a thousand definitions
-    facts: list[ScanFact] = [Counted(what="CRDs", objects=len(found))]
-    for crd in found:
+    backends: dict[str, Backend] = {}  # cached, because a thousand CRDs can share one webhook
+    facts: list[ScanFact] = [Counted(what="CRDs", objects=len(crds))]
+    for crd in crds:
         group = crd.metadata.name.partition(".")[2]
         deprecated |= {
             (f"{group}/{v.name}", crd.spec.names.kind) for v in crd.spec.versions if v.deprecated
         }
         conversion = crd.spec.conversion
-        calls = conversion.webhook.client_config if conversion.webhook else None
+        client_config = conversion.webhook.client_config if conversion.webhook else None
         webhook = ""
         backend: Backend | None = None
-        if conversion.strategy == "Webhook" and calls:
-            webhook = calls.service.full if calls.service else calls.url or ""
-            if calls.service:
-                backend = backends.get(webhook) or await _backend(client, calls.service)
+        if conversion.strategy == "Webhook" and client_config:
+            webhook = (
+                client_config.service.full if client_config.service else client_config.url or ""
+            )
+            if client_config.service:
+                backend = backends.get(webhook) or await _backend(client, client_config.service)
                 backends[webhook] = backend
         facts.append(
             Definition(
@@ -81,7 +91,7 @@ async def definitions(
                 stored=crd.status.stored_versions or (),
                 webhook=webhook,
                 backend=backend,
-                ca_expires=expires(calls.ca) if webhook and calls else None,
+                ca_expires=expires(client_config.ca) if webhook and client_config else None,
                 owner=owner_of(crd.metadata.annotations, crd.metadata.labels),
             )
         )
@@ -89,47 +99,49 @@ async def definitions(
 
 
 async def api_services(client: KubeClient) -> tuple[ScanFact, ...]:
+    """Read the APIServices that are backed by a Service, with their availability."""
     facts: list[ScanFact] = []
-    for found in await client.every(PATHS["APIService"], _ApiService):
-        if found.spec.service is None:
+    for api_service in await client.every(PATHS["APIService"], _ApiService):
+        if api_service.spec.service is None:
             continue
         condition = next(
-            (c for c in found.status.conditions or () if c.type == "Available"), Condition()
+            (c for c in api_service.status.conditions or () if c.type == "Available"), Condition()
         )
         facts.append(
             ApiServiceFact(
-                name=found.metadata.name,
-                service=found.spec.service.full,
+                name=api_service.metadata.name,
+                service=api_service.spec.service.full,
                 available=condition.status == "True",
                 why=": ".join(p for p in (condition.reason, condition.message[:200]) if p),
-                ca_expires=expires(found.spec.ca or ""),
+                ca_expires=expires(api_service.spec.ca or ""),
             )
         )
     return tuple(facts)
 
 
 async def hooks(client: KubeClient) -> tuple[ScanFact, ...]:
+    """Read all validating and mutating admission webhooks."""
     facts: list[ScanFact] = []
     for kind in KINDS:
         for configuration in await client.every(PATHS[kind], HooksPart):
-            about = configuration.metadata
+            metadata = configuration.metadata
             for hook in configuration.webhooks or ():
                 facts.append(
                     Hook(
                         kind=kind,
-                        configuration=about.name,
+                        configuration=metadata.name,
                         name=hook.name,
                         rules=hook.rules or (),
                         fails_closed=hook.failure_policy == "Fail",
                         ca_expires=expires(hook.client_config.ca),
-                        owner=owner_of(about.annotations, about.labels),
+                        owner=owner_of(metadata.annotations, metadata.labels),
                     )
                 )
     return tuple(facts)
 
 
 async def _backend(client: KubeClient, service: HookServicePart) -> Backend:
-    """Whether the Service is there and what is ready behind it, by its EndpointSlices."""
+    """Check whether a webhook's Service exists, and count its ready endpoints."""
     try:
         await client.get(object_path(service.namespace, "Service", service.name), Anything)
     except KubeRefused as error:
@@ -146,8 +158,11 @@ async def _backend(client: KubeClient, service: HookServicePart) -> Backend:
 
 
 def expires(bundle: str) -> float | None:
-    """When the last certificate of a base64 CA bundle ends, and with it the trust (a renewal leaves
-    the old one beside the new). None where there is none, or none that can be read."""
+    """Return when a base64-encoded CA bundle expires, in seconds since the epoch.
+
+    The latest expiry counts, because a renewed bundle also contains the old certificate. Returns
+    None if the bundle is empty or invalid.
+    """
     try:
         certificates = x509.load_pem_x509_certificates(base64.b64decode(bundle))
     except (ValueError, binascii.Error):
@@ -159,7 +174,7 @@ Part = Callable[[], Awaitable[tuple[ScanFact, ...]]]
 
 
 async def guarded(where: str, part: Part) -> tuple[ScanFact, ...]:
-    """Return the facts of one source, or a `Missed` if it fails."""
+    """Read one data source and return its facts, or a `Missed` fact if the read fails."""
     try:
         return await part()
     except PawlError as error:
@@ -167,7 +182,7 @@ async def guarded(where: str, part: Part) -> tuple[ScanFact, ...]:
 
 
 async def read(client: KubeClient) -> tuple[ScanFact, ...]:
-    """Facts of aggregated APIs and webhooks."""
+    """Read the scan facts for aggregated APIs and admission webhooks."""
     parts = await asyncio.gather(
         guarded("live/apiservices.apiregistration.k8s.io", lambda: api_services(client)),
         guarded("live/webhookconfigurations", lambda: hooks(client)),

@@ -1,7 +1,7 @@
-"""Helm 3 releases, in Secrets or ConfigMaps, one at a time.
+"""Read Helm 3 releases from Secrets or ConfigMaps, one release at a time.
 
-Of each release the deployed revision and the newest one are read. A manifest may hold Secrets, so
-nothing of it is kept but what lint says.
+The deployed revision and the latest revision of each release are read. A manifest can contain
+Secrets, so only its lint findings are kept.
 """
 
 from __future__ import annotations
@@ -19,38 +19,40 @@ from pawl.model.errors import PawlError
 
 T = TypeVar("T")
 LARGEST = 3 << 20
-"""Bytes of an object that an API server takes. A release of a tenant's own making may unpack to one
-that is twenty times as large, and reading that would take gigabytes."""
+"""The largest object that an API server accepts. A release crafted by a tenant can decompress to
+twenty times this size, and parsing it would take gigabytes of memory."""
 
 
 async def each(
     client: KubeClient, read: Callable[[KubeClient, Revision], Awaitable[T]]
 ) -> AsyncIterator[tuple[Revision, T] | Missed | Note]:
-    """Yield what `read` returns of every release in use, or why it could not be read."""
+    """Call `read` for each Helm revision in use, and yield the result or the reason it failed."""
     for storage in STORAGES:
         try:
-            found = in_use(await revisions(client, storage))
+            active = in_use(await revisions(client, storage))
         except PawlError as error:
             yield Missed(where=f"helm/{PATHS[storage]}", why=str(error))
             continue
-        for revision in found:
+        for revision in active:
             where = f"helm/{revision.namespace}/{revision.release}"
             try:
                 yield revision, await read(client, revision)
             except PawlError as error:
                 if isinstance(error, KubeRefused) and error.code == 404:
-                    yield Note(text=f"{where}: revision {revision.number} went while scanning")
+                    yield Note(
+                        text=f"{where}: revision {revision.number} was deleted during the scan"
+                    )
                 else:
                     yield Missed(where=where, why=str(error))
 
 
 async def read(client: KubeClient, judge: Judge) -> AsyncIterator[tuple[ScanFact, ...]]:
-    """Yield the facts of all releases, one at a time. Never raises PawlError."""
-    async for got in each(client, fetch):
-        if not isinstance(got, tuple):
-            yield (got,)
+    """Lint each Helm release and yield its scan facts. Errors are yielded as facts, not raised."""
+    async for result in each(client, fetch):
+        if not isinstance(result, tuple):
+            yield (result,)
             continue
-        revision, release = got
+        revision, release = result
         where, chart = f"helm/{revision.namespace}/{revision.release}", release.chart
         findings, unread = _linted(judge, release.manifest, where)
         hooks = "\n---\n".join(h.manifest for h in release.hooks or ())
@@ -67,15 +69,15 @@ async def read(client: KubeClient, judge: Judge) -> AsyncIterator[tuple[ScanFact
             findings=findings,
             hooks=hook_findings,
         )
-        whys = [f"a manifest {n.why}" for n in (*unread, *hooks_unread)]
-        yield (fact, *(Missed(where=where, why=why) for why in whys))
+        reasons = [f"a manifest {n.why}" for n in (*unread, *hooks_unread)]
+        yield (fact, *(Missed(where=where, why=why) for why in reasons))
 
 
 def _linted(
     judge: Judge, manifest: str, where: str
 ) -> tuple[tuple[LintFinding, ...], tuple[NotRead, ...]]:
     if any(len(text) > LARGEST for text in manifest.split("\n---")):
-        return (), (NotRead(path=where, why="holds an object that no API server would take"),)
+        return (), (NotRead(path=where, why="contains an object too large for the API server"),)
     linter = Linter(judge, helm="")
     linter.data(manifest.encode(), where)
     return tuple(linter.findings), tuple(linter.not_read)

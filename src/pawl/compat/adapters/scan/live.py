@@ -1,4 +1,4 @@
-"""`ScanSource` over a live cluster: each part fails for itself and costs the others nothing."""
+"""The `ScanSource` for a live cluster. If one data source fails, the others are still read."""
 
 from __future__ import annotations
 
@@ -24,26 +24,29 @@ from pawl.model.errors import PawlError
 from pawl.model.version import minor_of, reported
 
 AT_ONCE = 4
-"""Lists that are read side by side: each costs the API server memory, so there are few."""
+"""The number of concurrent list requests. It is low because each uses API server memory."""
 
 QUIET = ("endpoints",)
-"""Deprecated without a removal and mirrored in EndpointSlices: skipping them is no news."""
+"""Resources that are skipped without a note. Endpoints are deprecated with no planned removal, and
+EndpointSlices mirror them."""
 
 InEtcd = Callable[[Sequence[Suspect]], Awaitable[tuple[ScanFact, ...]]]
 
 
 class Server(msgspec.Struct, frozen=True, kw_only=True):
-    """An API server by its own address."""
+    """The direct URL of one API server, which bypasses the load balancer."""
 
     host: str
     url: str
 
 
 class LiveScan:
-    """`verdicts` is the collector's. `servers` None: ask the cluster for its API servers'
-    addresses.
+    """Reads all scan facts from a live cluster.
 
-    `stored` reads etcd itself (None: it is not looked at).
+    Args:
+        verdicts: The collector's cache of API version verdicts.
+        servers: The API servers to read metrics from. If None, they are discovered through the API.
+        stored: Reads storage versions directly from etcd. If None, etcd is not checked.
     """
 
     def __init__(
@@ -88,63 +91,64 @@ class LiveScan:
     async def _encoded(self, resources: tuple[Resource, ...], take: Take) -> None:
         judge = self._lens.judge
         served = {(r.group, r.resource) for r in resources}
-        looked_for = suspects(judge.knowledge, judge.target, served)
-        if not looked_for:
+        candidates = suspects(judge.knowledge, judge.target, served)
+        if not candidates:
             return
         if self._stored is None:
-            names = ", ".join(s.name for s in looked_for)
+            names = ", ".join(s.name for s in candidates)
             text = (
-                "etcd was not looked at (its certificates are in pawl.yaml), so not whether any of "
-                f"{names} lie there in a version that {judge.target} cannot read"
+                "etcd was not checked, because that needs the etcd certificates from pawl.yaml; "
+                f"these resources may be stored in a version that {judge.target} cannot read: "
+                f"{names}"
             )
             take([Note(text=text)])
             return
-        take(await self._stored(looked_for))
+        take(await self._stored(candidates))
 
     async def _objects(self, resources: tuple[Resource, ...], running: str, take: Take) -> None:
-        marked: frozenset[tuple[str, str]] = frozenset()
+        deprecated_crds: frozenset[tuple[str, str]] = frozenset()
         try:
-            facts, marked = await extensions.definitions(self._client)
+            facts, deprecated_crds = await extensions.definitions(self._client)
             take(facts)
         except PawlError as error:
             take([Missed(where="live/customresourcedefinitions", why=str(error))])
         known = self._lens.judge.knowledge.by_api
 
-        def deprecated(r: Resource) -> bool:
-            if (r.api_version, r.kind) in marked:
+        def is_deprecated(r: Resource) -> bool:
+            if (r.api_version, r.kind) in deprecated_crds:
                 return True
             row = known.get((r.api_version, r.kind))
             if row is None or not row.deprecated:
                 return False
             return not running or key(row.deprecated) <= key(running)
 
-        chosen, left = to_list(resources, deprecated)
-        names = sorted(r.name for r in left if r.name not in QUIET)
+        chosen, skipped = to_list(resources, is_deprecated)
+        names = sorted(r.name for r in skipped if r.name not in QUIET)
         if names:
             take(
                 [
                     Note(
-                        text=f"not listed, for only deprecated versions of them are served and a "
-                        f"scan must not call those: {', '.join(names)}"
+                        text="skipped resources that are only served in deprecated versions, "
+                        f"which the scan must not call: {', '.join(names)}"
                     )
                 ]
             )
-        free = asyncio.Semaphore(AT_ONCE)
+        semaphore = asyncio.Semaphore(AT_ONCE)
 
-        async def one(resource: Resource) -> None:
-            async with free:
+        async def list_resource(resource: Resource) -> None:
+            async with semaphore:
                 await self._list(resource, take)
 
         async with asyncio.TaskGroup() as group:
             for resource in chosen:
-                group.create_task(one(resource))
+                group.create_task(list_resource(resource))
 
     async def _list(self, resource: Resource, take: Take) -> None:
         try:
-            async for count, seen in metadata.pages(self._client, resource, self._lens):
-                take([Counted(what="objects", objects=count), *seen])
+            async for count, objects in metadata.pages(self._client, resource, self._lens):
+                take([Counted(what="objects", objects=count), *objects])
         except KubeRefused as error:
-            if error.code in (404, 405):  # gone since discovery, or not listable after all
+            if error.code in (404, 405):  # removed since discovery, or not listable
                 return
             take([Missed(where=f"live/{resource.name}", why=str(error))])
         except PawlError as error:
@@ -159,7 +163,7 @@ class LiveScan:
                     for address, port in await announced(self._client)
                 ]
             except PawlError as error:
-                why = f"the API servers' addresses are not known: {error}"
+                why = f"cannot determine the API server addresses: {error}"
                 take([Missed(where="requests", why=why)])
                 return
         for facts in await asyncio.gather(
@@ -174,6 +178,6 @@ async def _all(found: AsyncIterator[tuple[ScanFact, ...]], take: Take) -> None:
 
 
 def _minor(version: VersionInfo) -> str:
-    """Return the minor whose APIs are served, the emulated one first; "" if it tells none."""
+    """Return the API server's emulated minor version, else its binary's, or "" if unknown."""
     emulated = f"{version.emulation_major}.{version.emulation_minor}"
     return str(minor_of(emulated) or minor_of(reported(version.git_version) or "") or "")

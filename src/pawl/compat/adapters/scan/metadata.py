@@ -1,7 +1,7 @@
-"""Metadata of all objects of a resource, page by page, each page of about the same size.
+"""List the metadata of all objects of a resource, in pages of roughly equal byte size.
 
-PartialObjectMetadata spares the server and the wire all of spec, status and data: no Secret's value
-is ever asked for. What is left is mostly managedFields, of which only the heads are decoded.
+Requesting PartialObjectMetadata omits spec, status and data, so Secret values are never fetched.
+Most of the remaining data is managedFields, whose field sets are left undecoded.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from pawl.model.errors import Unreachable
 
 FIRST, LARGEST, SMALLEST = 100, 1000, 10
 PAGE_BYTES = 2_000_000
-"""The first page measures how big objects are; later ones are asked for by that, so that memory
-does not depend on what people keep in annotations."""
+"""Target size of a list response. The page limit adapts to the object size in the previous page, so
+that large annotations do not increase memory use."""
 
 _OWNS_APPLIED = f'"f:{LAST_APPLIED}"'.encode()
 
@@ -84,59 +84,70 @@ _PAGE = msgspec.json.Decoder(_Page)
 async def pages(
     client: KubeClient, resource: Resource, verdicts: ApiVerdicts
 ) -> AsyncIterator[tuple[int, list[Seen]]]:
-    """(objects on the page, those that may say something). Raises PawlError.
+    """List a resource, and yield each page's object count and the objects relevant to the scan.
 
-    Where the token of a page has expired, the answer holds another one, which is tried once."""
+    If a continue token has expired, the request is retried once with the new token from the error
+    response.
+
+    Raises:
+        PawlError: A request failed, or its response could not be decoded.
+    """
     query, renewed = {"limit": str(FIRST)}, False
     while True:
         try:
             body = await client.raw(resource.path, query, accept=METADATA_LIST)
         except KubeRefused as error:
-            more = error.failure.metadata.more
-            if error.code != GONE or renewed or not more:
+            token = error.failure.metadata.more
+            if error.code != GONE or renewed or not token:
                 raise
-            query["continue"], renewed = more, True
+            query["continue"], renewed = token, True
             continue
         renewed = False
         try:
             page = _PAGE.decode(body)
         except msgspec.DecodeError as error:
-            raise Unreachable(f"the list of {resource.name} cannot be read: {error}") from error
+            raise Unreachable(f"cannot decode the list of {resource.name}: {error}") from error
         items = page.items or ()
         yield len(items), [s for o in items if (s := _seen(o.metadata, resource, verdicts))]
         if not page.metadata.more:
             return
-        fits = PAGE_BYTES * max(len(items), 1) // max(len(body), 1)
-        query = {"limit": str(min(max(fits, SMALLEST), LARGEST)), "continue": page.metadata.more}
+        limit = PAGE_BYTES * max(len(items), 1) // max(len(body), 1)
+        query = {"limit": str(min(max(limit, SMALLEST), LARGEST)), "continue": page.metadata.more}
 
 
 def _seen(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | None:
-    """Return the object as a fact; None if it cannot matter, which is so for almost all."""
-    notes = meta.annotations or _Annotations()
+    """Convert object metadata to a scan fact, or return None if it cannot cause a finding.
+
+    Almost all objects return None.
+    """
+    object_annotations = meta.annotations or _Annotations()
     managed = meta.managed or ()
-    dull = verdicts.dull
+    is_unaffected = verdicts.dull
     kind = resource.kind
     if not (
-        notes.last_applied
-        or notes.kapp
+        object_annotations.last_applied
+        or object_annotations.kapp
         or meta.deleting
-        or any(not dull(m.api_version, kind) for m in managed)
+        or any(not is_unaffected(m.api_version, kind) for m in managed)
     ):
         return None
     labels = meta.labels or _Labels()
-    texts = ((ANNOTATIONS[0], notes.last_applied), (ANNOTATIONS[1], notes.kapp))
+    texts = (
+        (ANNOTATIONS[0], object_annotations.last_applied),
+        (ANNOTATIONS[1], object_annotations.kapp),
+    )
     return Seen(
         api_version=resource.api_version,
         kind=kind,
         namespace=meta.namespace,
         name=meta.name,
-        owner=notes.pawl_owner
-        or notes.owner
-        or notes.team
+        owner=object_annotations.pawl_owner
+        or object_annotations.owner
+        or object_annotations.team
         or labels.pawl_owner
         or labels.owner
         or labels.team,
-        source=_source(notes, labels),
+        source=_source(object_annotations, labels),
         applied=tuple(Applied(annotation=a, text=t) for a, t in texts if t),
         writes=tuple(
             Write(
@@ -145,7 +156,7 @@ def _seen(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | None
                 api_version=m.api_version,
                 time=m.time,
                 subresource=m.subresource,
-                applied=bool(notes.last_applied) and _OWNS_APPLIED in bytes(m.fields),
+                applied=bool(object_annotations.last_applied) and _OWNS_APPLIED in bytes(m.fields),
             )
             for m in managed
         ),
@@ -155,6 +166,7 @@ def _seen(meta: _Meta, resource: Resource, verdicts: ApiVerdicts) -> Seen | None
 
 
 def _source(notes: _Annotations, labels: _Labels) -> str:
+    """Return the Argo CD, Flux or Helm resource that manages an object, or "" if there is none."""
     if notes.argo:
         return f"Argo CD application {notes.argo.partition(':')[0]}"
     if labels.flux:

@@ -1,8 +1,8 @@
-"""What one API server counts: deprecated APIs that were requested, and stored objects.
+"""Read deprecated API requests and stored object counts from an API server's metrics.
 
-Each server counts for itself since its start, so each is asked at its own address: through the load
-balancer one would see a different third each time. The body is several megabytes on a busy server;
-families stand in the order of their names, so reading stops behind the last that is wanted.
+Each API server keeps its own metrics since it started, so each is queried directly instead of
+through the load balancer. The response can be several megabytes. Metric families are sorted by
+name, so reading stops after the last family that the scan needs.
 """
 
 from __future__ import annotations
@@ -16,12 +16,13 @@ from pawl.model.errors import PawlError
 
 REQUESTED = "apiserver_requested_deprecated_apis"
 STORED = ("apiserver_resource_objects", "apiserver_storage_objects")
-"""The count of stored objects, by its name since 1.34 and before (a server may have both)."""
+"""The object count metric's name since Kubernetes 1.34, and its older name. Both may be present."""
 _LAST = STORED[1]
 _LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
 async def read(client: KubeClient, host: str, url: str) -> tuple[ScanFact, ...]:
+    """Read the scan facts from one API server's metrics, or a `Missed` fact if that fails."""
     facts: dict[tuple[str, ...], ScanFact] = {}
     try:
         async with aclosing(client.lines("/metrics", url)) as lines:
@@ -58,11 +59,11 @@ def _requested(host: str, line: str) -> Requested:
 
 def _stored(line: str) -> Stored | None:
     labels = dict(_LABEL.findall(line))
-    name, own = labels.get("resource", ""), labels.get("group")
-    if own is None:
+    name, group_label = labels.get("resource", ""), labels.get("group")
+    if group_label is None:
         resource, _, group = name.partition(".")
     else:
-        resource, group = name, own
+        resource, group = name, group_label
     try:
         count = int(float(line.rsplit(" ", 1)[1]))
     except ValueError:

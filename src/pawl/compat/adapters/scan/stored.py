@@ -1,7 +1,8 @@
-"""The versions in which objects lie in etcd, read from etcd itself.
+"""Read the storage versions of objects directly from etcd.
 
-Only resources of which an old version may lie there are read, none of them secret, page by page by
-serializable ranges (the member's own data, no quorum asked), and of each value its first bytes.
+Only resources that may be stored in an unreadable version are read, and none of them contain
+secrets. Keys are paged with serializable range requests, which one member serves without quorum.
+Only the apiVersion at the start of each value is decoded.
 """
 
 from __future__ import annotations
@@ -19,25 +20,29 @@ from pawl.model.facts.flags import value_of
 PAGE = 200
 EXAMPLES = 3
 PROTOBUF, ENCRYPTED = b"k8s\x00", b"k8s:enc:"
-"""What values begin with: apimachinery's runtime/serializer/protobuf, apiserver's
-storage/value/encrypt. JSON, of custom resources and of etcd's first years, begins with "{"."""
+"""Prefixes of stored values, from apimachinery's runtime/serializer/protobuf and apiserver's
+storage/value/encrypt. Custom resources and very old objects are JSON and start with "{"."""
 PREFIX = "/registry"
 
 
 class NotSeen(Exception):
-    """A value whose version cannot be told; the text says why."""
+    """The apiVersion of a value in etcd cannot be determined. The message gives the reason."""
 
 
 class Store(msgspec.Struct, frozen=True, kw_only=True):
-    """Where an API server keeps its objects: etcd's prefix, and the resources ("group/resource")
-    that it keeps in another etcd."""
+    """Where an API server stores its objects in etcd.
+
+    Attributes:
+        prefix: The etcd key prefix.
+        elsewhere: The resources ("group/resource") that are stored in a separate etcd cluster.
+    """
 
     prefix: str = PREFIX
     elsewhere: tuple[str, ...] = ()
 
 
 def of_flags(flags: Sequence[str]) -> Store:
-    """As an API server's own flags say."""
+    """Return the etcd storage layout that an API server's flags configure."""
     overrides = value_of(flags, "--etcd-servers-overrides") or ""
     return Store(
         prefix="/" + (value_of(flags, "--etcd-prefix") or PREFIX).strip("/"),
@@ -52,32 +57,33 @@ async def read(
     suspects: Sequence[Suspect],
     limit: int = PAGE,
 ) -> tuple[ScanFact, ...]:
-    """Find objects that etcd stores in a version that the target cannot read.
+    """Find objects that etcd stores in a version that the target Kubernetes release cannot read.
 
-    The first member that answers is asked for `limit` objects at a time. A resource that fails
-    costs the others nothing.
+    Objects are fetched from the first reachable member, `limit` at a time. If one resource fails,
+    the others are still checked.
     """
     facts: list[ScanFact] = []
-    unseen: dict[str, list[str]] = {}
+    unchecked: dict[str, list[str]] = {}
     for suspect in suspects:
         if f"{suspect.group}/{suspect.resource}" in store.elsewhere:
-            unseen.setdefault("lies in an etcd of its own (--etcd-servers-overrides)", []).append(
-                suspect.name
-            )
+            reason = "the data is in a separate etcd cluster (--etcd-servers-overrides)"
+            unchecked.setdefault(reason, []).append(suspect.name)
             continue
         try:
             found, why = await _resource(gateway, urls, store, suspect, limit)
         except PawlError as error:
             facts.append(Missed(where=f"etcd/{suspect.name}", why=str(error)))
             if isinstance(error, Unreachable):
-                break  # no member answers: the rest would say the same
+                break  # no member is reachable, so the other resources would fail too
             continue
         facts += found
         if why:
-            unseen.setdefault(why, []).append(suspect.name)
+            unchecked.setdefault(why, []).append(suspect.name)
     facts += [
-        Missed(where="etcd", why=f"in which version {', '.join(names)} lie is not seen: {why}")
-        for why, names in unseen.items()
+        Missed(
+            where="etcd", why=f"cannot determine the storage version of {', '.join(names)}: {why}"
+        )
+        for why, names in unchecked.items()
     ]
     return tuple(facts)
 
@@ -85,11 +91,12 @@ async def read(
 async def _resource(
     gateway: Gateway, urls: Sequence[str], store: Store, suspect: Suspect, limit: int
 ) -> tuple[list[ScanFact], str]:
+    """Return the facts for one resource, and the reason if any value could not be decoded."""
     root = f"{store.prefix}/{suspect.resource}/".encode()
     start, end = root, root[:-1] + bytes([root[-1] + 1])
     counts: dict[str, int] = {}
     examples: dict[str, list[str]] = {}
-    total, unseen = 0, ""
+    total, decode_error = 0, ""
     while True:
         page = await _page(gateway, urls, start, end, limit)
         for pair in page.kvs:
@@ -97,12 +104,12 @@ async def _resource(
             try:
                 version = api_version(pair.value)
             except NotSeen as error:
-                unseen = str(error)
+                decode_error = str(error)
                 continue
             if version in suspect.versions:
                 counts[version] = counts.get(version, 0) + 1
-                if len(named := examples.setdefault(version, [])) < EXAMPLES:
-                    named.append(pair.key[len(root) :].decode(errors="replace"))
+                if len(keys := examples.setdefault(version, [])) < EXAMPLES:
+                    keys.append(pair.key[len(root) :].decode(errors="replace"))
         if not page.more or not page.kvs:
             break
         start = page.kvs[-1].key + b"\0"
@@ -117,7 +124,7 @@ async def _resource(
         )
         for version, count in sorted(counts.items())
     ]
-    return facts, unseen
+    return facts, decode_error
 
 
 async def _page(
@@ -127,27 +134,27 @@ async def _page(
     for url in urls:
         try:
             return await gateway.page(url, start, end, limit)
-        except Unreachable as failed:
-            error = failed
+        except Unreachable as member_error:
+            error = member_error
     raise error
 
 
 def api_version(value: bytes) -> str:
-    """Return the apiVersion that a stored value names; raise NotSeen if it cannot be read."""
+    """Return the apiVersion of a value in etcd. Raises `NotSeen` if it cannot be decoded."""
     if value.startswith(PROTOBUF):
-        # runtime.Unknown: field 1 is its TypeMeta, of which field 1 is the apiVersion.
+        # Field 1 of runtime.Unknown is the TypeMeta, and field 1 of TypeMeta is the apiVersion.
         try:
             return _field(_field(value[len(PROTOBUF) :])).decode()
         except (IndexError, ValueError) as error:
-            raise NotSeen("it is no protobuf that pawl can read") from error
+            raise NotSeen("the value is not valid protobuf") from error
     if value.startswith(b"{"):
         try:
             return msgspec.json.decode(value, type=_TypeMeta).api_version
         except msgspec.DecodeError as error:
-            raise NotSeen("it is no JSON that pawl can read") from error
+            raise NotSeen("the value is not valid JSON") from error
     if value.startswith(ENCRYPTED):
-        raise NotSeen("it is encrypted at rest")
-    raise NotSeen("it is written in a way that pawl cannot read")
+        raise NotSeen("the value is encrypted at rest")
+    raise NotSeen("the value has an unsupported encoding")
 
 
 class _TypeMeta(msgspec.Struct, rename="camel"):
@@ -155,13 +162,13 @@ class _TypeMeta(msgspec.Struct, rename="camel"):
 
 
 def _field(message: bytes) -> bytes:
-    """Field 1 of a protobuf message, which must come first and be length-delimited."""
+    """Return field 1 of a protobuf message. The field must be first and length-delimited."""
     if message[0] != 0x0A:
         raise ValueError("field 1 does not come first")
-    length, at = _varint(message, 1)
-    if at + length > len(message):
-        raise IndexError("cut off")
-    return message[at : at + length]
+    length, offset = _varint(message, 1)
+    if offset + length > len(message):
+        raise IndexError("the message is truncated")
+    return message[offset : offset + length]
 
 
 def _varint(message: bytes, at: int) -> tuple[int, int]:

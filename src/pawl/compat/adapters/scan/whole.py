@@ -1,5 +1,7 @@
-"""Objects whose metadata does not say what matters, in full: which plugin a volume needs, what an
-autoscaler scales, the configuration that kube-proxy reads."""
+"""Lint the live objects for which metadata is not enough and the full object is needed.
+
+Examples are a volume's plugin, an autoscaler's scale target and the kube-proxy configuration.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,8 @@ from pawl.workloads.kinds import PATHS
 
 VOLUMES = ("PersistentVolume", "StorageClass", "Deployment", "StatefulSet", "DaemonSet", "CronJob",
            "ReplicationController")  # fmt: skip
-"""Kinds that name a volume plugin. What they make (pods, ReplicaSets, Jobs) would say the same."""
+"""Kinds that can reference a volume plugin. Pods, ReplicaSets and Jobs are omitted, because they
+would duplicate the findings of their owners."""
 RULES = {
     **{PATHS[kind]: ("volume-removed",) for kind in VOLUMES},
     PATHS["HorizontalPodAutoscaler"]: ("reference-gone",),
@@ -33,11 +36,12 @@ RULES = {
         "plugin-removed",
     ),
 }
-"""What is listed, and the rules of lint that are asked of it; scan has its own for the rest."""
+"""Maps each API path to the lint rules to apply. The scan has its own checks for the other rules.
+"""
 PAGE = "200"
 _LEFT_OVER = re.compile(r"live/kube-system/ConfigMap/kubelet-config-1\.\d+")
-"""kubeadm kept one for each minor and deletes none; from 1.25 on it reads `kubelet-config` alone
-(kubernetes/kubernetes#110327)."""
+"""kubeadm used to create one kubelet ConfigMap per minor version and never deletes them. Since 1.25
+it only reads `kubelet-config` (kubernetes/kubernetes#110327)."""
 
 
 class _Page(msgspec.Struct):
@@ -45,29 +49,29 @@ class _Page(msgspec.Struct):
 
 
 async def read(client: KubeClient, judge: Judge) -> AsyncIterator[tuple[ScanFact, ...]]:
-    """Yield what lint says of each object, page by page, and a `Missed` for a failed list."""
+    """Yield the lint findings for each page of objects, or a `Missed` fact if a list fails."""
     for path, rules in RULES.items():
         query = {"limit": PAGE}
         while True:
             try:
                 body = await client.raw(path, query)
-                found = tuple(f for f in _judged(body, judge) if f.rule in rules)
-                yield (Judged(findings=found),)
-                more = msgspec.json.decode(body, type=_Page).metadata.more
+                findings = tuple(f for f in _judged(body, judge) if f.rule in rules)
+                yield (Judged(findings=findings),)
+                token = msgspec.json.decode(body, type=_Page).metadata.more
             except (PawlError, Unparsable, msgspec.DecodeError) as error:
                 name = path.rpartition("/")[2]
                 yield (Missed(where=f"live/{name}", why=str(error)),)
                 break
-            if not more:
+            if not token:
                 break
-            query["continue"] = more
+            query["continue"] = token
 
 
 def _judged(body: bytes, judge: Judge) -> Iterator[LintFinding]:
     for _, api, kind, raw in from_json(body):
         if judge.interest(api, kind, raw):
             node = whole(raw, api, kind, 0)
-            where = (node.text("metadata", "namespace"), kind, node.text("metadata", "name"))
-            path = "/".join(("live", *filter(None, where)))
+            segments = (node.text("metadata", "namespace"), kind, node.text("metadata", "name"))
+            path = "/".join(("live", *filter(None, segments)))
             if not _LEFT_OVER.fullmatch(path) or key(judge.target) <= (1, 25):
                 yield from judge.judge(node, path, read=documents_in)
