@@ -318,7 +318,7 @@ async def test_what_it_finds_and_what_it_could_not_read(tmp_path: Path) -> None:
     assert report.exit_code == 2
     both = next(f for f in report.findings if f.name == "both")
     assert both.owner == "shop"
-    assert both.evidence[-1] == "kept in Argo CD application shop"
+    assert both.evidence[-1] == "managed by Argo CD application shop"
     assert "3 live objects, 2 API servers" in report.scope
     assert "2 Helm releases" in report.scope
     assert any("podsecuritypolicies.policy" in n for n in report.notes)
@@ -468,7 +468,7 @@ async def test_a_configuration_that_kubeadm_no_longer_reads_is_to_be_migrated_fi
     report, _ = await scanned(tmp_path, cluster, target="1.37")
     (told,) = [f for f in plan_findings(report.findings) if "kubeadm-config" in f.where]
     assert (told.code, told.refuses, told.minor) == ("PAWL-S008", True, "1.37")
-    assert "with its kubeadm from before 1.37" in told.remedy
+    assert "with a kubeadm older than 1.37" in told.remedy
     assert "jsonpath='{.data.ClusterConfiguration}'" in told.remedy
     assert "kubeadm config migrate --old-config" in told.remedy
 

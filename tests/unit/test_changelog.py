@@ -179,7 +179,7 @@ def test_an_old_file_is_not_read_and_the_shipped_urgent_notes_stand_in(
     acks = tmp_path / "acks.json"
     assert command("1.36", "1.37", source=str(tmp_path), acks=acks) == 2
     said = capsys.readouterr().out
-    assert "holds no notes of v1.37.0" in said
+    assert "has no notes for v1.37.0" in said
     assert "138572-57d9d1" in said
 
 
@@ -393,7 +393,7 @@ def test_the_command_reads_offline_and_keeps_acknowledgements(
     assert command("1.36", "1.37", **run) == 0  # type: ignore[arg-type]
     assert command("1.36", "1.38", **run) == 3  # type: ignore[arg-type]
     assert "Not read" in capsys.readouterr().out
-    with pytest.raises(ConfigError, match="not after"):
+    with pytest.raises(ConfigError, match="not newer than"):
         command("1.37", "1.36", **run)  # type: ignore[arg-type]
 
 
@@ -478,9 +478,9 @@ def test_what_is_no_changelog_is_not_read(
     (tmp_path / "CHANGELOG-1.37.md").write_text(f"\ufeff{NOTES}", encoding="utf-8")
     command("1.36", "1.37", source=str(tmp_path), acks=acks)
     assert "Not read" not in capsys.readouterr().out
-    with pytest.raises(ConfigError, match=r"1\.37\.1 is not after 1\.37 \(its newest patch\)"):
+    with pytest.raises(ConfigError, match=r"1\.37\.1 is not newer than 1\.37 \(its latest patch\)"):
         command("1.37", "1.37.1", source=str(tmp_path), acks=acks)
-    with pytest.raises(ConfigError, match="another major version"):
+    with pytest.raises(ConfigError, match="different major versions"):
         command("1.36", "2.0", source=str(tmp_path), acks=acks)
 
 

@@ -54,14 +54,14 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
     [
         (["lint", "."], "--kube-version"),
         (["lint", "--kube-version", "1.37", "--fiks", "."], "no option --fiks"),
-        (["lint", "--kube-version", "1.99", "."], "nothing is known about Kubernetes 1.99"),
-        (["lint", "--kube-version", "soon", "."], "no Kubernetes minor"),
+        (["lint", "--kube-version", "1.99", "."], "no release data for Kubernetes 1.99"),
+        (["lint", "--kube-version", "soon", "."], "not a Kubernetes minor"),
         (["lint", "--kube-version", "1.37", "."  , "-o", "xml"], "xml"),
         (["nonsense"], "nonsense"),
         (["plan", "1.37"], "`pawl plan` does not know what `1.37` means"),
         (["plan", "--too", "1.37"], "`pawl plan --help` lists the options"),
         (["artifact", "prune", "--max-gb", "-1"], "-1 is no size"),
-        (["knowledge", "removals", "--from", "abc"], "'abc' is no Kubernetes minor"),
+        (["knowledge", "removals", "--from", "abc"], "'abc' is not a Kubernetes minor"),
         (["probe", "start", "--max-hours", "0"], "0 is not greater than 0"),
         (["workloads", "--from", "docs", "--to", "1.x"], "1.x is neither a release"),
         (["workloads", "--from", "docs", "--to", "1.99"], "nor a minor that pawl knows"),
@@ -167,7 +167,7 @@ def test_a_host_list_out_of_a_spreadsheet_has_its_mark_at_the_start(tmp_path: Pa
 def test_without_pawl_yaml_the_way_without_it_is_named(command: str, tmp_path: Path) -> None:
     code, _, err = pawl(command, at=tmp_path)
     assert code == 4
-    assert "or give --kubeconfig FILE" in err
+    assert "or pass --kubeconfig FILE" in err
 
 
 def test_a_bug_in_pawl_is_no_finding_either(capsys: pytest.CaptureFixture[str]) -> None:

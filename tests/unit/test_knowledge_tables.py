@@ -272,14 +272,14 @@ def test_a_user_corrects_adds_and_drops_rows() -> None:
         ({"drop": ["gates NodeSwop"]}, "no such row; did you mean 'gates NodeSwap'?"),
         ({"drop": ["gates NodeSwap", "apis"]}, "drop 'apis': table apis has no such"),
         ({"drop": ["plugins PodPreset"]}, "unknown table 'plugins'; expected one of apis, gates"),
-        ({"gates": [{**GATE, "source": " "}]}, "$.gates[0].source: says nothing"),
+        ({"gates": [{**GATE, "source": " "}]}, "$.gates[0].source: must not be empty"),
         (
             {"gates": [{**GATE, "stages": []}]},
             "$.gates[0].stages: a feature gate needs at least one stage",
         ),
-        ({"gates": [GATE, GATE]}, "gates G: stands 2 times"),
-        ({"releases": [{**RELEASE, "released": "soon"}]}, "released: 'soon' is no day"),
-        ({"releases": [{**RELEASE, "latest": "1.99"}]}, "latest: '1.99' is no release"),
+        ({"gates": [GATE, GATE]}, "gates G: is defined 2 times"),
+        ({"releases": [{**RELEASE, "released": "soon"}]}, "released: 'soon' is not a date"),
+        ({"releases": [{**RELEASE, "latest": "1.99"}]}, "latest: '1.99' is not a release"),
         (
             {"fields": [{**FIELD, "where": {"v1/Pod": ["spec.x"]}}]},
             "'v1/Pod' is not a group/version",

@@ -134,11 +134,11 @@ def test_every_command_has_the_same_tables(session: Session, tmp_path: Path) -> 
 def test_a_mistake_is_told_before_anything_is_read(session: Session, tmp_path: Path) -> None:
     nowhere = tmp_path / "there is no such.yaml"
     for command in (scan.scan, inventory.inventory):
-        with pytest.raises(ConfigError, match=r"about Kubernetes 1\.99"):
+        with pytest.raises(ConfigError, match=r"no release data for Kubernetes 1\.99"):
             command(to="1.99", config=nowhere)
         with pytest.raises(ConfigError, match="--audit-days -1"):
             command(to="1.37", audit_days=-1.0, config=nowhere)
-    with pytest.raises(ConfigError, match=r"about Kubernetes 1\.99"):
+    with pytest.raises(ConfigError, match=r"no release data for Kubernetes 1\.99"):
         watcher(session, "1.99", history=None, notifiers={}, say=print)  # type: ignore[arg-type]
 
 

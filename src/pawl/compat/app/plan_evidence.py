@@ -410,8 +410,8 @@ async def ask_staged(
 
     async def validate(host: str, component: str, version: str, flags: tuple[str, ...]) -> None:
         with suppress(Unreachable):
-            said = await runtime.accepts_flags(host, component, version, flags)
-            rejections.extend(FlagComplaint(host, component, version, each) for each in said)
+            errors = await runtime.accepts_flags(host, component, version, flags)
+            rejections.extend(FlagComplaint(host, component, version, error) for error in errors)
 
     async with anyio.create_task_group() as group:
         for host in state.hosts:
