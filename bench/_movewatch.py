@@ -151,12 +151,8 @@ class Measurement:
         self._error: BaseException | None = None
         self.nodes: dict[str, str] = {}
         """node -> address."""
-        self.joined: dict[str, float] = {}
-        """node -> when it was Ready first, by the wall clock."""
         self.lanes = {n: Lane(n) for n in ("web", "backend", "solo", "websocket")}
         self.redis = Redis()
-        self.placed: list[tuple[str, str]] = []
-        """(node, app) of each pod when it began."""
         self.holes = 0
         """Times that a watch ended and had to go on; nothing is missed by that."""
         self.still: list[tuple[float, float]] = []
@@ -214,7 +210,6 @@ class Measurement:
             listed = (await client.get(PODS)).json()
             self.movement.began = time.monotonic()
             self.movement.first(listed["items"])
-            self.placed = [(p.node, p.app) for p in self.movement.pods.values()]
             nodes = (await client.get("/api/v1/nodes")).json()
             for n in nodes["items"]:
                 self._node("ADDED", n)
@@ -285,9 +280,6 @@ class Measurement:
         if kind == "DELETED":
             self.nodes.pop(item["metadata"]["name"], None)
             return
-        conditions = item["status"].get("conditions") or ()
-        if any(c["type"] == "Ready" and c["status"] == "True" for c in conditions):
-            self.joined.setdefault(item["metadata"]["name"], time.time())
         for a in item["status"].get("addresses", ()):
             if a["type"] == "InternalIP":
                 self.nodes[item["metadata"]["name"]] = a["address"]

@@ -17,10 +17,6 @@ watched from outside (_movewatch.py), and all nodes are replaced by new machines
 The lab's workloads: `web` (3 replicas, its websocket too), `backend` (2, on redis), redis (one
 StatefulSet pod, which cannot surge), and `solo`: one replica, and a budget that never allows an
 eviction. The ways by hand have to delete that budget before they begin, or they would never end.
-
-The lower bound is worked out afterwards by pawl's own formula from the times that were measured,
-the shortest of each: a machine's order until its node is Ready, each workload's start until Ready,
-its pods' ends, a machine's removal; and from the hand-over and settling that the policy demands.
 """
 
 from __future__ import annotations
@@ -32,7 +28,6 @@ import statistics
 import subprocess
 import sys
 import time
-from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -47,8 +42,6 @@ from pawl.lab.roles.load_balancer import NODE_PORTS
 from pawl.lab.spec import LabSpec
 from pawl.lab.versions import FETCH, resolve
 from pawl.model.settings.pace import Pace
-from pawl.moves.bound import lower_bound
-from pawl.moves.schedule import Job
 
 PAWL = (sys.executable, "-m", "pawl")
 OLD, NEW, ETCD = resolve("kubernetes", "1.36"), resolve("kubernetes", "1.37"), "3.6"
@@ -66,7 +59,6 @@ FIGURES: dict[str, str] = {
     "moves onto an old node": "0",
     "peak starts in flight / cap": "≤ 1",
     "redis: peak new connections a second": "well under half",
-    "lower bound / actual time": "-",
     "seconds": "-",
     "requests and messages sent": "-",
     "missing pod-seconds of redis": "-",
@@ -94,8 +86,6 @@ class Roll:
         self.events: list[dict[str, Any]] = []
         """What `pawl run` said, where it was pawl."""
         self.cap = 0
-        self.boots: list[float] = []
-        self.tails: list[float] = []
         """Seconds until each new node was Ready, and of each removal, by hand."""
 
     def __enter__(self) -> Roll:
@@ -202,17 +192,13 @@ class Roll:
         return call(str(program), f"--kubeconfig={self.lab.dir.kubeconfig}", *argv)
 
     def _new(self, name: str) -> None:
-        began = time.monotonic()
         self.lab.add(f"{name}-new", "worker", versions={"kubernetes": NEW})
         self.kubectl("wait", "--for=create", f"node/{name}-new", "--timeout=60s")
         self.kubectl("wait", "--for=condition=Ready", f"node/{name}-new", "--timeout=60s")
-        self.boots.append(time.monotonic() - began)
 
     def _gone(self, name: str) -> None:
-        began = time.monotonic()
         self.kubectl("delete", "node", name)
         self.lab.remove(name)
-        self.tails.append(time.monotonic() - began)
 
 
 def up(lab: Lab, old: list[str]) -> None:
@@ -246,7 +232,6 @@ def figures(roll: Roll, m: Measurement) -> dict[str, Any]:
         "moves onto an old node": len(move.back),
         "peak starts in flight / cap": round(move.peak / cap, 2),
         "redis: peak new connections a second": m.redis.peak,
-        "lower bound / actual time": round(_least(roll, m) / actual, 2),
         "seconds": round(actual, 1),
         "requests and messages sent": sum(lane.sent for lane in lanes.values()),
         "missing pod-seconds of redis": round(move.missing["redis"], 1),
@@ -283,56 +268,6 @@ def _soaked(events: list[dict[str, Any]]) -> float:
     return total
 
 
-def _spans(roll: Roll, m: Measurement) -> tuple[float, float]:
-    """Shortest seconds from a machine's order to its node being Ready, and of a removal."""
-    if not roll.events:
-        return min(roll.boots), min(roll.tails)
-    at: dict[tuple[str, str], float] = {}
-    boots, tails = [], []
-    for e in roll.events:
-        key = (e.get("effect", ""), e.get("target", ""))
-        if e["event"] == "effect-intended":
-            at[key] = e["at"]
-            if key[0] == "add-machine":
-                boots.append(m.joined[key[1]] - e["at"])
-        elif e["event"] == "effect-done" and key[0] == "remove-machine":
-            tails.append(e["at"] - at[key])
-    return min(boots), min(tails)
-
-
-def _least(roll: Roll, m: Measurement) -> float:
-    """The lower bound over the waves, one old node each."""
-    boot, tail = _spans(roll, m)
-    move, pace = m.movement, Pace()
-    total = 0.0
-    for node in roll.old:
-        going = Counter(a for n, a in m.placed if n == node and move.seconds.get(a))
-        jobs = [
-            _job(app, count, m, after=("redis",) if "redis" in going else ())
-            for app, count in sorted(going.items(), key=lambda x: x[0] != "redis")
-        ]
-        clients, cap = {"redis": move.desired["backend"]}, roll.cap or pace.starts(move.moving)
-        total += boot + lower_bound(jobs, pace, clients, cap=cap).seconds + tail
-    return total
-
-
-def _job(app: str, count: int, m: Measurement, after: tuple[str, ...]) -> Job:
-    """redis has a name: it ends before it starts again. The others stay until then."""
-    start, end = min(m.movement.seconds[app]), min(m.movement.ends.get(app, [0.0]))
-    hold = Pace().handover if app == "solo" else 0.0
-    return Job(
-        workload=app,
-        rank=0,
-        moves=count,
-        at_once=1,
-        seconds=start + end if app == "redis" else start,
-        hold=hold,
-        gone=end if app == "redis" else start + hold + end,
-        after=after if app == "backend" else (),
-        providers=("redis",) if app == "backend" else (),
-    )
-
-
 # -- the table ---------------------------------------------------------------------------------
 
 WAYS: dict[str, Way] = {"pawl": Roll.pawl, "drain": Roll.drain, "restart": Roll.restart}
@@ -343,15 +278,15 @@ def table(results: list[dict[str, Any]]) -> str:
     heads = [f"{w}, {len(rs)}" for w, rs in by_way.items()]
     lines = [f"| median / worst | target | {' | '.join(heads)} |", "|---|---|---|---|---|"]
     for name, target in FIGURES.items():
-        cells = [_cell([f[name] for f in rs], name) for rs in by_way.values()]
+        cells = [_cell([f[name] for f in rs]) for rs in by_way.values()]
         lines.append(f"| {name} | {target} | {' | '.join(cells)} |")
     return "\n".join(lines)
 
 
-def _cell(values: list[float], name: str) -> str:
+def _cell(values: list[float]) -> str:
     if not values:
         return "not measured"
-    worst = min(values) if name.startswith("lower bound") else max(values)
+    worst = max(values)
     middle = statistics.median(values)
     return f"{middle:g}" if middle == worst else f"{middle:g} / {worst:g}"
 

@@ -255,7 +255,6 @@ def measure(nodes: int, pods: int, surge: int) -> dict[str, Any]:
         "memory": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
         "refused": sum(o.code == "W104" for o in found.obstacles),
         "blockers": len(found.blockers),
-        "efficiency": found.least / found.seconds,
     }
 
 
@@ -275,16 +274,15 @@ def main() -> None:
     print(f"{nodes:,} nodes, {pods:,} pods; targets: planning ≤ 10 s, memory ≤ 500 MB\n")
     print(
         "| new nodes at a time | workloads | moves | waves | dependencies | decode, CPU "
-        "| plan, wall | plan, CPU | peak memory | least / predicted |"
+        "| plan, wall | plan, CPU | peak memory |"
     )
-    print("|---|---|---|---|---|---|---|---|---|---|")
+    print("|---|---|---|---|---|---|---|---|---|")
     for surge, title in ((0, "all"), (max(1, nodes // 10), "a tenth"), (1, "one")):
         argv = [sys.executable, __file__, "--row", str(nodes), str(pods), str(surge)]
         r = json.loads(subprocess.run(argv, check=True, capture_output=True, text=True).stdout)
         print(
             f"| {title} | {r['workloads']:,} | {r['moves']:,} | {r['waves']:,} | {r['edges']:,} "
-            f"| {r['read']:.1f} s | {r['wall']:.1f} s | {r['cpu']:.1f} s | {r['memory']:.0f} MB "
-            f"| {r['efficiency']:.0%} |"
+            f"| {r['read']:.1f} s | {r['wall']:.1f} s | {r['cpu']:.1f} s | {r['memory']:.0f} MB |"
         )
 
 

@@ -40,5 +40,3 @@ def test_the_labs_workloads_are_classified_and_their_edge_is_found(small_lab: La
     assert len(moved) == len(set(moved)) == sum(w["moving"] for w in found.values())
     told = {o["code"] for o in made["obstacles"]}
     assert "W106" in told, "redis keeps its data in an emptyDir"
-    page = pawl("workloads", "-o", "html", ok=(0, 1))
-    assert "pawl-lab/redis" in page

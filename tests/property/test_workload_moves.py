@@ -8,7 +8,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pawl.model.settings.pace import Pace
-from pawl.moves.bound import lower_bound
 from pawl.moves.moves import MovePlan
 from pawl.moves.order import arrange
 from pawl.moves.planner import plan
@@ -211,7 +210,7 @@ def jobs(draw: st.DrawFn) -> list[Job]:
 
 @settings(max_examples=150, deadline=None)
 @given(jobs(), st.sampled_from([0, 0, 1, 3]))
-def test_the_schedule_keeps_every_cap_and_never_beats_the_bound(made: list[Job], cap: int) -> None:
+def test_the_schedule_keeps_every_cap(made: list[Job], cap: int) -> None:
     pace = Pace(starts_share=0.5, pulls=2)
     clients: Counter[str] = Counter()
     for j in made:
@@ -249,10 +248,6 @@ def test_the_schedule_keeps_every_cap_and_never_beats_the_bound(made: list[Job],
             if before.workload in j.after and before.workload in j.providers:
                 assert start >= ends[before.workload] + before.hold + pace.settle
     assert played.seconds == max(s[0] + max(s[2].seconds, s[2].gone) for s in spans)
-    bound = lower_bound(made, pace, clients, cap=cap)
-    assert bound.seconds <= played.seconds + 1e-6
-    if len(made) == 1 and made[0].moves <= made[0].at_once <= most and not made[0].pulls:
-        assert bound.seconds == played.seconds
 
 
 @st.composite
@@ -327,8 +322,6 @@ def test_each_pod_that_must_move_starts_exactly_once(
 ) -> None:
     made = plan(facts, replace_all(facts, surge=surge, canary=canary))
     starts_once(facts, made)
-    for wave in made.waves:
-        assert wave.least <= wave.seconds + 1e-6
     assert made == plan(facts, replace_all(facts, surge=surge, canary=canary))
     tiers = {w.key: w.tier for w in made.workloads}
     cycles = {w.key: w.cycle for w in made.workloads}

@@ -31,8 +31,7 @@ COMMANDS = (
 )
 WITH_SETTINGS = (
     ("workloads",),
-    ("workloads", "-o", "html"),
-    ("workloads", "-o", "dot"),
+    ("workloads", "-o", "json"),
     ("status",),
     ("plan", "--to", "1.37.0"),
     ("changelog", "1.36", "1.37", "--source", "."),

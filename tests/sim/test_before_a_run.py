@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 from harness import UP, drive, nodes_planned, planned, virtual
-from test_bound import running
 from test_faults import nodes_only
+from test_settling import running
 
 from pawl.model.settings.pace import Pace
 from pawl.simulator.cluster import SimCluster

@@ -12,6 +12,7 @@ import pytest
 
 from pawl.cli.main import main
 from support_cases import Case, cases, content
+from support_workloads import cluster_of, serve
 
 Told = tuple[str, bool]
 """One thing that a command said, as it stands behind `# expect:`, and whether a case must name it.
@@ -48,7 +49,7 @@ def changelog(document: Any, name: str) -> Iterator[Told]:
 
 COMMANDS: dict[str, tuple[str, Callable[[Any, str], Iterator[Told]]]] = {
     "lint": ("lint --kube-version 1.37 CASE", lint),
-    "workloads": ("workloads --from CASE", workloads),
+    "workloads": ("workloads --surge all", workloads),
     "changelog": ("changelog 1.36 1.37 --source CASE", changelog),
 }
 """Folder -> what is run where a case does not say it, and how its JSON reads."""
@@ -70,6 +71,8 @@ def test_the_answer_is_right(
     usual, read = COMMANDS[case.command]
     there, name = case.copied(tmp_path)
     monkeypatch.chdir(there)
+    if case.command == "workloads":
+        serve(monkeypatch, cluster_of(case.path.read_text()))
     (run,) = case.lines("run") or [usual]
     with pytest.raises(SystemExit) as ended:
         main([*(name if word == "CASE" else word for word in shlex.split(run)), "-o", "json"])

@@ -44,9 +44,6 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
     code, out, err = pawl("init", "-", "-o", "-", "-k", "k", given=HOSTS, at=tmp_path)
     assert (code, err) == (0, "")
     assert "name: cp-1" in out
-    code, out, _ = pawl("workloads", "--from", "-", "-o", "json", given=OLD.replace("beta1", ""))
-    assert code in (0, 1)
-    assert out.startswith("{")
 
 
 @pytest.mark.parametrize(
@@ -63,8 +60,8 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["artifact", "prune", "--max-gb", "-1"], "-1 is no size"),
         (["knowledge", "removals", "--from", "abc"], "'abc' is not a Kubernetes minor"),
         (["probe", "start", "--max-hours", "0"], "0 is not greater than 0"),
-        (["workloads", "--from", "docs", "--to", "1.x"], "1.x is neither a release"),
-        (["workloads", "--from", "docs", "--to", "1.99"], "nor a minor that pawl knows"),
+        (["workloads", "--to", "1.x"], "1.x is neither a release"),
+        (["workloads", "--to", "1.99"], "nor a minor that pawl knows"),
         (["verify", "--days", "nan"], "--days nan: more than 0"),
         (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: more than 0"),
         (["scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),
@@ -290,7 +287,6 @@ TABLES = (
     ["knowledge", "releases"],
     ["lab", "list"],
     ["versions", "--current", "1.36.0"],
-    ["workloads", "--from", "-"],
 )
 
 
@@ -304,10 +300,7 @@ def test_what_prints_a_table_prints_yaml_and_json_of_the_same(
         "PAWL_LAB_ROOT",
     ):  # this machine's own changes between two looks
         monkeypatch.setenv(name, str(tmp_path))
-    given = OLD.replace("beta1", "")
-    (code, js, _), (same, ya, _) = (
-        pawl(*argv, "-o", kind, given=given) for kind in ("json", "yaml")
-    )
+    (code, js, _), (same, ya, _) = (pawl(*argv, "-o", kind) for kind in ("json", "yaml"))
     assert code == same
     assert yaml.safe_load(ya) == json.loads(js)
 

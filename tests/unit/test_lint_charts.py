@@ -321,3 +321,15 @@ def test_a_template_that_the_charts_own_values_leave_out_is_judged_too(tmp_path:
     assert "own values leave this template out" in ingress.note
     assert "only the apiVersion" not in ingress.message, "its fields were never seen"
     assert not linter.not_read
+
+
+def test_release_names_are_derived_safely_from_chart_names(tmp_path: Path) -> None:
+    program = tmp_path / "helm"
+    program.write_text(f'#!/bin/sh\necho "$2" >> {tmp_path}/releases\n')
+    program.chmod(0o755)
+    for name in ("shop", "Mail_v2", "--post-renderer=sh"):
+        (tmp_path / "charts" / name).mkdir(parents=True)
+        (tmp_path / "charts" / name / "Chart.yaml").write_text(f"name: {name}\n")
+    linted(tmp_path / "charts", str(program))
+    releases = set((tmp_path / "releases").read_text().split())
+    assert releases == {"mail-v2", "post-renderer-sh", "shop"}

@@ -8,19 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from pawl.compat.adapters.manifests.workload_files import read_workloads
 from pawl.moves.moves import MovePlan
 from pawl.moves.obstacles import CODES
 from pawl.moves.planner import plan
 from pawl.moves.scenario import replace_all
-from pawl.moves.scheduler.assumed_pods import with_assumed_pods
 from support_cases import Case, cases
+from support_workloads import cluster_of
 
 CASES = cases("workloads")
 
 
 def planned(case: Case) -> MovePlan:
-    facts = with_assumed_pods(read_workloads([str(case.path)]))
+    facts = cluster_of(case.path.read_text())
     told = [line for line in case.lines("expect") if line.startswith("not read ")]
     assert len(facts.unread) == len(told), facts.unread
     return plan(facts, replace_all(facts))

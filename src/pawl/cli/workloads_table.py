@@ -22,8 +22,6 @@ def show(facts: Workloads, made: MovePlan) -> None:
     console.print(views.summary(facts, made) if made.workloads else "No workload was found.")
     for source, why in merge_unread(facts.unread):
         console.print(f"not read: {source}: {why}", style="yellow")
-    for note in facts.notes:
-        console.print(f"note: {note}")
     if not made.workloads:
         return
     none = "nothing" if facts.complete else "nothing in what was read"
@@ -33,8 +31,6 @@ def show(facts: Workloads, made: MovePlan) -> None:
     lines(views.rows(made), views.COLUMNS)
     for cycle in views.cycles(made.workloads):
         print(f"one tier, because they depend on one another: {', '.join(cycle)}")
-    if least := list(views.least(made)):
-        _section(console, "At the least (+ is what adds up)", least)
     if rest := list(views.told(o for o in made.obstacles if not o.forever)):
         _section(console, "What else to know", rest)
     if made.graph.edges:

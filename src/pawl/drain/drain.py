@@ -29,7 +29,6 @@ from pawl.engine import own_marks
 from pawl.engine.context import Context
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.plural import counted, some
-from pawl.moves.measured_times import MeasuredTimes
 from pawl.moves.throttle import PodStart
 from pawl.ports.kube import Evicted, Pod, ReplicaStatus
 from pawl.ports.watch import Change, WatchedBudget, WatchedNode
@@ -81,7 +80,6 @@ class _Drain:
         self.full_since: dict[str, float] = {}
         """UID of an only pod -> since when its successor is Ready."""
         self.tiers = Tiers(ctx, order, self._is_moving, comes_back)
-        self.times = MeasuredTimes()
         self.spaces: set[str] = set()
         self.last = (-1, -1)
         self.provider_load = ProviderLoad(ctx)
@@ -101,7 +99,6 @@ class _Drain:
                 self.spaces |= {p.namespace for p in pods}
                 self.seen |= {p.uid for p in pods}
                 self._refuse_bare(pods)
-                self._record_times(pods)
                 await self._finish_arrived({p.uid: p for p in pods})
                 if not pods and not self.moves:
                     await self.changes.end()
@@ -158,27 +155,13 @@ class _Drain:
         for namespace, owner, _ in self.moves.values():
             self.ctx.drains.invariants.surge_ended(namespace, owner)
 
-    def _record_times(self, pods: list[Pod]) -> None:
-        """Record which pods were asked to end by now, and which have ended."""
-        now = self.ctx.now()
-        for p in pods:
-            if p.terminating:
-                workload = self.order.of(p).workload
-                self.times.asked_to_end(p.uid, workload, now, succeeded=bool(p.released))
-        self.times.still_there({p.uid for p in pods}, now)
-
     def _record_evidence(self, began: float) -> None:
-        """Journal how long the drain took, beside its theoretical minimum."""
-        moving, order = self.ctx.drains, self.order
-        throttle = moving.throttle
-        bound = self.times.bound(order.jobs, moving.pace, order.clients, throttle.cap)
+        """Journal how long the drain took."""
+        throttle = self.ctx.drains.throttle
         times = DrainTimes(
             node=self.node,
             moved=len(self.seen),
             seconds=round(self.ctx.now() - began, 2),
-            least=round(bound.seconds, 2),
-            term=bound.term.what,
-            pieces=bound.term.pieces,
             peak=throttle.peak,
             cap=throttle.cap,
             settled=round(self.tiers.settled, 2),
@@ -318,8 +301,6 @@ class _Drain:
     async def _evict(self, due: list[Pod]) -> None:
         for pod, answer in await evict(self.ctx, due):
             if answer.ok:
-                workload, now = self.order.of(pod).workload, self.ctx.now()
-                self.times.asked_to_end(pod.uid, workload, now, succeeded=bool(pod.released))
                 for known in (self.reasons, self.blocked, self.wait, self.next_try):
                     known.pop(pod.uid, None)
                 continue
@@ -409,9 +390,7 @@ class _Drain:
             self.subscription.wake_others()
 
     def _finish_move(self, uid: str) -> None:
-        now = self.ctx.now()
-        if (start := self.ctx.drains.throttle.finish(uid, now)) is not None:
-            self.times.successor_ready(start.workload, now - start.since)
+        if self.ctx.drains.throttle.finish(uid, self.ctx.now()) is not None:
             self._wake_waiting_drains()
 
     def _track_released(self, p: Pod, own: WorkloadDrain) -> None:
@@ -438,7 +417,6 @@ class _Drain:
             if now.wanted != 1:
                 return True
             if self._handed_over(p.uid):
-                self.times.handed_over(self.order.of(p).workload)
                 return True
             self.reasons[p.uid] = f"pod {name} stays until its successor is known everywhere"
             return False

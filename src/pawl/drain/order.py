@@ -8,7 +8,7 @@ that cannot be read keeps only the pods of its own namespace from being released
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 
 import msgspec
 
@@ -56,17 +56,10 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DrainOrder:
-    """The turn of each workload with pods on one node. `jobs`: their moves, at best; `clients`:
-    pods that connect to each provider."""
+    """The turn of each workload with pods on one node."""
 
-    def __init__(
-        self,
-        turns: dict[str, WorkloadDrain],
-        jobs: Sequence[Job] = (),
-        clients: Mapping[str, int] | None = None,
-    ) -> None:
+    def __init__(self, turns: dict[str, WorkloadDrain]) -> None:
         self._turns = turns
-        self.jobs, self.clients = jobs, clients or {}
 
     def of(self, pod: Pod) -> WorkloadDrain:
         """Return the turn of the pod's workload. A Job completes also where no facts show it."""
@@ -106,10 +99,10 @@ async def drain_order(ctx: Context, node: str) -> DrainOrder:
     ctx.drains.cap(facts)
     scenario = Scenario(old=(node,), new=())
     made = plan(facts, scenario, pace=ctx.plan.pace, patience=ctx.timeouts.eviction)
-    jobs = [j for wave in made.at_best for j in wave]
+    jobs = [j for wave in made.jobs for j in wave]
     unsure = set(facts.unread_in.values())
     broken = _already_broken(made, ctx.plan, ctx.unhealthy_before())
-    return DrainOrder(_turns(made, jobs, ctx.drains.pace, broken, unsure), jobs, made.clients)
+    return DrainOrder(_turns(made, jobs, ctx.drains.pace, broken, unsure))
 
 
 def _already_broken(made: MovePlan, approved: Plan, at_preflight: Collection[str]) -> set[str]:

@@ -4,8 +4,6 @@ way."""
 from __future__ import annotations
 
 from pawl.model.findings import Severity
-from pawl.model.settings.pace import Pace
-from pawl.moves.bound import Piece, Term
 from pawl.moves.obstacles import Obstacle, Resolution
 from pawl.moves.schedule import Job
 from pawl.workloads.classify import Class
@@ -71,18 +69,13 @@ class WorkloadPlan(Part, frozen=True, kw_only=True):
 
 class Wave(Part, frozen=True, kw_only=True):
     """`seconds` from the new machines' start until the old ones can go, of which pods move for
-    `moving`; `least` what the caps allow at best: `machines`, and the first of `terms`, which is
-    `term`."""
+    `moving`."""
 
     old: tuple[str, ...]
     new: tuple[str, ...]
     moves: int
     moving: float
     seconds: float
-    least: float
-    term: str
-    terms: tuple[Term, ...]
-    machines: tuple[Piece, ...]
     peak: int
 
 
@@ -95,24 +88,14 @@ class MovePlan(Part, frozen=True, kw_only=True):
     obstacles: tuple[Obstacle, ...]
     graph: Graph
     starts_cap: int
-    pace: Pace
     clients: dict[str, int]
     """Provider -> pods that connect to it."""
-    at_best: tuple[tuple[Job, ...], ...]
-    """The moves of each wave, none of them longer than it must be."""
+    jobs: tuple[tuple[Job, ...], ...]
+    """The moves of each wave, by workload."""
 
     @property
     def seconds(self) -> float:
         return sum(w.seconds for w in self.waves)
-
-    @property
-    def least(self) -> float:
-        return sum(w.least for w in self.waves)
-
-    @property
-    def term(self) -> str:
-        """Return what limits the longest wave."""
-        return max(self.waves, key=lambda w: w.least).term if self.waves else "nothing moves"
 
     @property
     def dip(self) -> float:

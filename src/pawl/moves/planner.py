@@ -68,9 +68,8 @@ def plan(
         obstacles=tuple(sorted(dict.fromkeys(obstacles), key=order)),
         graph=leaving.graph,
         starts_cap=pace.starts(len(timetable.moves)),
-        pace=pace,
         clients=leaving.clients,
-        at_best=tuple(timetable.at_best),
+        jobs=tuple(timetable.jobs),
     )
 
 

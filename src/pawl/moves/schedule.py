@@ -27,8 +27,7 @@ class Job(Times, frozen=True, kw_only=True):
 
     `after` are workloads that must be whole before, those of them that are `providers` must have
     settled too; `rank` is its tier. `providers` are all it connects to. The first `pulls` of its
-    moves pull an image from `registry`, the others find it there. `by_itself`: its own controller
-    replaces its pods, under no cap."""
+    moves pull an image from `registry`, the others find it there."""
 
     workload: str
     rank: int
@@ -38,21 +37,11 @@ class Job(Times, frozen=True, kw_only=True):
     providers: tuple[str, ...] = ()
     registry: str = ""
     pulls: int = 0
-    by_itself: bool = False
 
     @property
     def alone(self) -> float:
         """Return how long the job takes until its last successor is Ready, if nothing delays it."""
         return math.ceil(self.moves / self.at_once) * self.seconds
-
-    @property
-    def lingers(self) -> float:
-        """Return how much longer than its successor's start an old pod takes to end."""
-        return max(0.0, self.gone - self.seconds)
-
-    def settles(self, provider: str, pace: Pace) -> float:
-        """Return how long `provider` stays Ready before this job begins."""
-        return pace.settle if provider in self.providers else 0.0
 
 
 class _State:

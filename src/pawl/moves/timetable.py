@@ -1,7 +1,8 @@
-"""When each pod leaves, wave by wave, and how long each wave takes at least."""
+"""When each pod leaves, wave by wave, and how long each wave takes."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -9,11 +10,10 @@ from msgspec import structs
 
 from pawl.model.facts.images import registry_of
 from pawl.model.settings.pace import Pace
-from pawl.moves.bound import lower_bound, machines
 from pawl.moves.leaving import Leaving
-from pawl.moves.methods import Decision, missing_in_restart
+from pawl.moves.methods import Decision
 from pawl.moves.moves import Move, Wave
-from pawl.moves.predicted_times import Times, at_best
+from pawl.moves.predicted_times import Times
 from pawl.moves.schedule import Job, Schedule, schedule
 from pawl.workloads.facts import Pod
 from pawl.workloads.surroundings import UNMOVED
@@ -32,8 +32,8 @@ class Timetable:
     pace: Pace
     moves: list[Move] = field(default_factory=list)
     waves: list[Wave] = field(default_factory=list)
-    at_best: list[tuple[Job, ...]] = field(default_factory=list)
-    """For each wave: its work with the shortest possible times."""
+    jobs: list[tuple[Job, ...]] = field(default_factory=list)
+    """For each wave: its moves, by workload."""
     _pulled: set[tuple[str, str]] = field(default_factory=set)
     """(node, image): what a new node has pulled for an earlier move."""
 
@@ -53,34 +53,23 @@ class Timetable:
         }
         known: dict[str, frozenset[str]] = {}
         jobs = [self._job(key, own, self._after(key, going, known)) for key, own in going.items()]
-        best = tuple(self._best(j) for j in jobs)
-        self.at_best.append(best)
+        self.jobs.append(tuple(jobs))
         played = schedule(jobs, self.pace, clients, cap)
-        bound = lower_bound(
-            best,
-            self.pace,
-            clients,
-            cap=cap,
-            volumes=sum(len(p.claims) for own in going.values() for p in own),
-            nodes=len(self.leaving.staying) + b,
-        )
         self.moves += [m for j in jobs for m in self._moves(i, j, going[j.workload], played)]
         old, new = self.leaving.scenario.old[a:b], self.leaving.scenario.new[a:b]
         there = {n.name for n in self.leaving.facts.nodes}
-        around = machines(self.pace, fresh=any(n.name not in there for n in new))
-        moving = max(played.seconds, bound.seconds)
-        fixed = sum(p.seconds for p in around)
+        boot = self.pace.boot if any(n.name not in there for n in new) else 0.0
+        # A node attaches its volumes one at a time, which the schedule does not simulate.
+        volumes = sum(len(p.claims) for own in going.values() for p in own)
+        per_node = math.ceil(volumes / max(1, len(self.leaving.staying) + b))
+        moving = max(played.seconds, per_node * self.pace.attach)
         self.waves.append(
             Wave(
                 old=old,
                 new=tuple(n.name for n in new),
                 moves=sum(j.moves for j in jobs),
                 moving=moving,
-                seconds=fixed + moving,
-                least=fixed + bound.seconds,
-                term=bound.term.what,
-                terms=bound.terms,
-                machines=around,
+                seconds=boot + self.pace.machine_removal + moving,
                 peak=played.peak,
             )
         )
@@ -136,21 +125,4 @@ class Timetable:
             registry=registry_of(images[0] if images else ""),
             pulls=len({node for node, _ in needs}),
             **structs.asdict(self.times[key]),
-        )
-
-    def _best(self, j: Job) -> Job:
-        """Return the job with its shortest possible times.
-
-        A rolling update is the Deployment's own, so none of pawl's caps applies.
-        """
-        key, leaving = j.workload, self.leaving
-        c, method = leaving.controllers[key], self.decisions[key].method
-        claims = len(leaving.moving[key][0].claims)
-        times = at_best(c, method, leaving.every[key], claims, self.pace)
-        own = method == "surge-restart"
-        return structs.replace(
-            j,
-            at_once=j.at_once + (missing_in_restart(c) if own else 0),
-            by_itself=own,
-            **structs.asdict(times),
         )

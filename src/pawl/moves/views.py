@@ -1,4 +1,4 @@
-"""A plan of moves as text for a person, as data, and its graph for Graphviz."""
+"""A plan of moves as text for a person, and as data."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from pawl.model.durations import duration
 from pawl.model.findings import Severity
 from pawl.model.plural import counted
 from pawl.model.similar_findings import merge_similar
-from pawl.model.text import line
-from pawl.moves.bound import Piece
 from pawl.moves.moves import MovePlan, WorkloadPlan
 from pawl.moves.obstacles import RESOLUTIONS, Obstacle
 from pawl.workloads.facts import Workloads
@@ -35,12 +33,10 @@ def summary(facts: Workloads, made: MovePlan) -> str:
     if not nodes:
         return f"{first} No node is to be replaced, so nothing moves."
     waves = f"{len(made.waves)} waves" if len(made.waves) > 1 else "one wave"
-    efficiency = made.least / made.seconds if made.seconds else 1.0
     return (
         f"{first}\nReplacing {counted(nodes, 'node')} moves {counted(len(made.moves), 'pod')}, "
         f"each once, in {waves}: "
-        f"about {duration(made.seconds)}, minimum {duration(made.least)} "
-        f"({efficiency:.0%}), bound by {made.term}; "
+        f"about {duration(made.seconds)}; "
         f"at most {made.starts_cap} pods start at a time. "
         f"Missing capacity: {made.dip:.0f} pod-seconds."
     )
@@ -62,21 +58,6 @@ def rows(made: MovePlan) -> list[list[str]]:
         ]
         for w in made.workloads
     ]
-
-
-def least(made: MovePlan) -> Iterator[str]:
-    """Return the lines on the least time of the longest wave, and what limits it."""
-    wave = max(made.waves, key=lambda w: w.least, default=None)
-    if wave is None or not wave.moves:
-        return
-    for p in wave.machines:
-        yield f"+ {p}"
-    for i, term in enumerate(wave.terms):
-        mark, whole = "-" if i else "+", Piece(what=term.what, seconds=term.seconds)
-        if len(term.pieces) == 1 and term.pieces[0].what == term.what:
-            whole = term.pieces[0]
-        yield f"{mark} {whole}"
-        yield from (f"    {p}" for p in term.pieces if p != whole)
 
 
 def told(obstacles: Iterable[Obstacle]) -> Iterator[str]:
@@ -103,45 +84,14 @@ def edges(made: MovePlan) -> Iterator[str]:
             f"{best.text}{more}"
         )
     if len(strongest) > EDGES_SHOWN:
-        yield f"… and {len(strongest) - EDGES_SHOWN} more (-o json, dot or html shows all)"
-
-
-def dot(made: MovePlan) -> str:
-    """Return the graph for Graphviz: providers on the left, tiers as ranks."""
-    lines = ["digraph workloads {", "  rankdir=RL; node [shape=box, style=rounded];"]
-    tiers: dict[int, list[WorkloadPlan]] = {}
-    for w in made.workloads:
-        tiers.setdefault(w.tier, []).append(w)
-    for tier, members in tiers.items():
-        lines.append(f"  {{ rank=same; // tier {tier}: {line(members[0].tier_name)}")
-        for w in members:
-            label = f"{_quoted(short(w.key))}\\n{_quoted(w.kind)}, {w.method}"
-            lines.append(f'    "{_quoted(w.key)}" [label="{label}"];')
-        lines.append("  }")
-    for e in made.graph.edges:
-        style = "solid" if e.strength >= 45 else "dashed"
-        label = f"{_quoted(e.evidence[0].source)} {e.strength}"
-        lines.append(
-            f'  "{_quoted(e.consumer)}" -> "{_quoted(e.provider)}" '
-            f'[label="{label}", style={style}, tooltip="{_quoted(e.evidence[0].text)}"];'
-        )
-    return "\n".join([*lines, "}"]) + "\n"
-
-
-def _quoted(text: str) -> str:
-    """Within quotes of DOT, where a backslash begins an escape; an object's texts come here too."""
-    return line(text).replace("\\", "\\\\").replace('"', '\\"')
+        yield f"… and {len(strongest) - EDGES_SHOWN} more (-o json shows all)"
 
 
 def document(facts: Workloads, made: MovePlan) -> dict[str, object]:
-    """Return what `pawl workloads` tells programs.
-
-    `seconds` and `least` are the predicted and the least possible time, `term` what binds.
-    """
+    """Return what `pawl workloads` tells programs."""
     return {
         "complete": facts.complete,
         "unread": facts.unread,
-        "notes": facts.notes,
         "workloads": made.workloads,
         "dependencies": made.graph.edges,
         "waves": made.waves,
@@ -150,8 +100,6 @@ def document(facts: Workloads, made: MovePlan) -> dict[str, object]:
         "blocked_forever": len(made.forever),
         "starts_at_once": made.starts_cap,
         "seconds": made.seconds,
-        "least": made.least,
-        "term": made.term,
         "dip": made.dip,
     }
 

@@ -46,7 +46,6 @@ from pawl.report.inventory import InventoryRow, compare
 from pawl.report.ledger import LedgerRow, ledger
 from pawl.report.measured import Measured
 from pawl.report.redundancy import API_SERVER, ETCD, Redundancy, redundancy, unplanned_etcd_outages
-from pawl.report.roll_times import RollTimes, rolled
 from pawl.report.tracks import Track, tracks
 from pawl.rules.predict import busy_seconds, schedule
 
@@ -140,8 +139,6 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     """The last failure that stopped the run, else the last look; None where nobody looked."""
     packs: tuple[PackOutcome, ...] = ()
     drained: tuple[DrainTimes, ...] = ()
-    rolled: RollTimes | None = None
-    """All nodes together, where that can be told."""
     incidents: tuple[Incident, ...] = ()
     redundancy: Redundancy | None = None
     """None if another tool performed the upgrade."""
@@ -189,7 +186,7 @@ def build(
     before = _state(events, "before", inventory_notes)
     after = _state(events, "after", inventory_notes)
     given_back = ledger(events)
-    moves, roll = drain_times(events), rolled(plan, events)
+    moves = drain_times(events)
     figures = figures_of(measured, ledger_open=sum(r.given_back is None for r in given_back))
     gates = _gates(events)
     failed = gates.why if gates and gates.verdict == "fail" else ""
@@ -227,11 +224,10 @@ def build(
         measured=measured,
         notes=(
             *inventory_notes,
-            *filter(None, [sentence(moves), roll.sentence() if roll else ""]),
+            *filter(None, [sentence(moves)]),
             *(_way_back(events) if outcome != "done" else []),
         ),
         drained=moves,
-        rolled=roll,
         gates=gates,
         packs=_packs(events),
         incidents=tuple(unplanned),

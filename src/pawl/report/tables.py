@@ -68,9 +68,6 @@ def tables(r: Report) -> list[Table]:
     """Return all tables that have a row, in the report's order."""
     at = partial(clock, start=r.start)
     etcd = r.measured.etcd if r.measured else None
-    pieces = [(x.node, p) for x in r.drained for p in x.pieces]
-    if r.drained and r.rolled:
-        pieces += [("all nodes", p) for p in r.rolled.pieces]
     made = [
         Table(
             "Figures",
@@ -129,20 +126,6 @@ def tables(r: Report) -> list[Table]:
             "Verification packs",
             ("check", "phase", "verdict", "what was seen"),
             [(x.check, x.phase, x.verdict, x.why) for x in r.packs],
-        ),
-        Table(
-            "Nodes drained",
-            ("node", "pods", "took", "minimum", "efficiency", "bound by"),
-            [
-                (x.node, str(x.moved), duration(x.seconds), duration(x.least),
-                 f"{x.efficiency:.0%}", x.term)
-                for x in r.drained
-            ],
-        ),
-        Table(
-            "At the least, piece by piece",
-            ("of", "seconds", "what", "says"),
-            [(of, f"{p.seconds:.1f}", p.what, p.source) for of, p in pieces],
         ),
         Table(
             "Approvals", ("at", "what", "by"), [(at(a.at), a.name, a.by) for a in r.approvals]

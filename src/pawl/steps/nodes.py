@@ -20,8 +20,6 @@ from pawl.model.plural import counted
 from pawl.model.settings.layout import WORKER
 from pawl.ports.machines import Image
 from pawl.ports.watch import Change, WatchedVolume
-from pawl.report.roll_times import EVIDENCE as JOINED
-from pawl.report.roll_times import Joined
 from pawl.steps import component, kubelet_restart, programs, startup
 from pawl.steps.daemonsets import daemons_ready
 from pawl.steps.etcd_replace import claim, provider
@@ -227,9 +225,8 @@ async def give_back(ctx: Context, name: str) -> None:
 
 @performs(AddNode)
 async def add_node(action: AddNode, ctx: Context) -> str:
-    machines, ordered = provider(ctx), None
+    machines = provider(ctx)
     if not any(m.name == action.machine and m.running for m in await machines.list()):
-        ordered = ctx.now()
         async with ctx.effect("add-machine", action.machine, on_host=False) as epoch:
             image = Image(
                 versions={"kubernetes": action.target},
@@ -245,9 +242,6 @@ async def add_node(action: AddNode, ctx: Context) -> str:
     lacking = await daemons_ready(ctx, action.machine)
     silent = await _proxied(ctx, action.machine)
     await ctx.until(ready, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)  # and still
-    if ordered is not None:
-        seconds = round(ctx.now() - ordered, 2)
-        ctx.evidence(JOINED, Joined(machine=action.machine, seconds=seconds))
     return f"node {action.machine} is Ready at {action.target}{silent}{lacking}."
 
 

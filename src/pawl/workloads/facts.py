@@ -415,8 +415,7 @@ class Node(Part, frozen=True, kw_only=True):
 
 
 class Workloads(msgspec.Struct, frozen=True, kw_only=True):
-    """All facts of one reading. What was not read is named in `unread`; `notes` are sentences about
-    what was."""
+    """All facts of one reading. What was not read is named in `unread`."""
 
     nodes: tuple[Node, ...] = ()
     pods: tuple[Pod, ...] = ()
@@ -438,7 +437,6 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     unread: tuple[Unread, ...] = ()
     unread_in: dict[str, str] = {}
     """Source that was not read -> its namespace, where it is one object of a namespace."""
-    notes: tuple[str, ...] = ()
 
     @property
     def complete(self) -> bool:

@@ -121,18 +121,19 @@ class Gatherer:
 
     # -- the way in --------------------------------------------------------------------------
 
-    def add(self, kind: str, items: Iterable[Any], place: str = "") -> None:
-        """Objects of one kind, decoded as `PARTS[kind]`, and the file that they stand in. One with
-        a value that the API would refuse (it may lie in a file, or in a custom resource whose
-        schema lets it pass) is named as not read; the others count."""
+    def add(self, kind: str, items: Iterable[Any]) -> None:
+        """Add objects of one kind, decoded as `PARTS[kind]`.
+
+        An object with an invalid value, which the schema of a custom resource may allow, is
+        recorded as unread.
+        """
         for item in items:
             try:
                 self._one(kind, item)
             except ValueError as error:
                 meta = item.metadata
                 name = f"{meta.namespace}/{meta.name}" if meta.namespace else meta.name
-                source = f"{place}: {kind} {name}" if place else f"{kind} {name}"
-                self.unread(source, str(error), meta.namespace)
+                self.unread(f"{kind} {name}", str(error), meta.namespace)
 
     def _one(self, kind: str, item: Any) -> None:
         match kind:

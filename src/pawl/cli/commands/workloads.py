@@ -9,16 +9,14 @@ import anyio
 from cyclopts import Parameter
 
 from pawl.cli import exit_codes
-from pawl.cli.dash import MAY_BE_DASH
 from pawl.cli.options import OUTPUT, ConfigFile
 from pawl.cli.tabular import document
 
-Output = Literal["table", "json", "yaml", "dot", "html"]
+Output = Literal["table", "json", "yaml"]
 
 
 def workloads(
     *,
-    from_: Annotated[tuple[str, ...], MAY_BE_DASH, Parameter(name="--from", negative=())] = (),
     to: str = "",
     node: Annotated[tuple[str, ...], Parameter(negative=())] = (),
     surge: str = "",
@@ -36,31 +34,25 @@ def workloads(
     For example:
 
         pawl workloads
-        pawl workloads --to 1.37.0 --surge all -o html > workloads.html
-        pawl workloads -o dot | dot -Tsvg > graph.svg
-        pawl workloads --from deploy/ -o table
+        pawl workloads --to 1.37.0 --surge all -o json
 
     Parameters
     ----------
-    from_
-        Manifests, directories, charts, or - for standard input, instead of a cluster; repeatable.
-        Pods that controllers would have are assumed, and nodes that suit them unless the files
-        hold nodes.
     to
         The Kubernetes version that new nodes run, a minor or a release; nodes that run it already
         stay.
     node
         Replace only this node; repeatable. Default: every worker.
     surge
-        New nodes at a time, or `all`. Default: policy.limits.max_surge; `all` for manifests.
+        New nodes at a time, or `all`. Default: policy.limits.max_surge.
     """
-    from pawl.app.workloads import live, of_manifests, plan_moves
+    from pawl.app.workloads import live, plan_moves
     from pawl.model.errors import ConfigError
 
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
         raise ConfigError("--surge", [f"{surge} is neither a number of nodes nor `all`"])
     to = _release(to)
-    seen = of_manifests(from_, to) if from_ else anyio.run(live, config)
+    seen = anyio.run(live, config)
     at_once = (0 if surge == "all" else int(surge)) if surge else None
     facts, made = seen.facts, plan_moves(seen, to, nodes=node, surge=at_once)
     match output:
@@ -68,14 +60,6 @@ def workloads(
             from pawl.moves import views
 
             sys.stdout.write(document(views.document(facts, made), output))
-        case "dot":
-            from pawl.moves.views import dot
-
-            sys.stdout.write(dot(made))
-        case "html":
-            from pawl.report.workloads import render
-
-            sys.stdout.write(render(facts, made, seen.cluster))
         case "table":
             from pawl.cli.workloads_table import show
 

@@ -1395,7 +1395,7 @@ _pawl() {
           ;;
         "workloads")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--from" "--to" "--node" "--surge" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
+            local -a _c=("--to" "--node" "--surge" "--output" "-o" "--config" "-c" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do
@@ -1407,9 +1407,6 @@ _pawl() {
               _value_prev="${COMP_WORDS[COMP_CWORD-2]}"
             fi
             case "$_value_prev" in
-              --from)
-                COMPREPLY=()
-                ;;
               --to)
                 COMPREPLY=()
                 ;;
@@ -1420,7 +1417,7 @@ _pawl() {
                 COMPREPLY=()
                 ;;
               --output)
-                local -a _c=("table" "json" "yaml" "dot" "html")
+                local -a _c=("table" "json" "yaml")
                 local _q
                 COMPREPLY=()
                 for _x in "${_c[@]}"; do
@@ -1428,7 +1425,7 @@ _pawl() {
                 done
                 ;;
               -o)
-                local -a _c=("table" "json" "yaml" "dot" "html")
+                local -a _c=("table" "json" "yaml")
                 local _q
                 COMPREPLY=()
                 for _x in "${_c[@]}"; do

@@ -1343,7 +1343,7 @@ _cyclopts_pawl() {
           case ${words[CURRENT]} in
             --output=*)
               compset -P '--output='
-              compadd -- 'table' 'json' 'yaml' 'dot' 'html'
+              compadd -- 'table' 'json' 'yaml'
               return
               ;;
             --config=*)
@@ -1353,12 +1353,11 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--from[Manifests, directories, charts, or - for standard input, instead of a cluster; …]:from' \
             '*--to[The Kubernetes version that new nodes run, a minor or a release; nodes that run…]:to' \
             '*--node[Replace only this node; repeatable. Default\: every worker.]:node' \
-            '*--surge[New nodes at a time, or all. Default\: policy.limits.max_surge; all for manifest…]:surge' \
-            "*--output[How to print it.]:output:(table json yaml dot html)" \
-            "*-o[How to print it.]:o:(table json yaml dot html)" \
+            '*--surge[New nodes at a time, or all. Default\: policy.limits.max_surge.]:surge' \
+            "*--output[How to print it.]:output:(table json yaml)" \
+            "*-o[How to print it.]:o:(table json yaml)" \
             '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
             '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \

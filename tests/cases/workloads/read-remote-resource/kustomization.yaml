@@ -1,1 +1,0 @@
-resources: [db.yaml, "https://git.example/budgets"]

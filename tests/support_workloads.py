@@ -1,0 +1,232 @@
+"""Builds the workloads of a cluster from short manifests, for tests of the drain planner.
+
+The manifests only need controllers. Their pods are added, and so are nodes if the manifests define
+none. Those nodes have the labels that the pods require and enough capacity for every pod twice.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from pawl.app import workloads as app
+from pawl.compat.adapters.manifests.trees import Unparsable
+from pawl.compat.adapters.manifests.values import documents
+from pawl.model.integers import parse_int
+from pawl.model.settings.policy import PolicyConfig
+from pawl.workloads.admission import DAEMON_TOLERATIONS, admits
+from pawl.workloads.facts import (
+    HOSTNAME,
+    ZONE,
+    Claim,
+    Controller,
+    Node,
+    Pod,
+    Requirement,
+    Shape,
+    Workloads,
+)
+from pawl.workloads.gather import PARTS, Gatherer
+from pawl.workloads.owners import HASH, ROLLOUT_HASH
+
+CLUSTER_SCOPED = (
+    "Namespace", "Node", "CSINode", "CSIDriver", "StorageClass", "PersistentVolume",
+    "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration",
+)  # fmt: skip
+LEAST = 3
+SYSTEM = {"kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64"}
+
+Asking = tuple[Shape, int]
+"""A pod template and its number of pods."""
+
+
+def gathered(manifests: str) -> Workloads:
+    """Return the objects of the manifests, as if the API server had listed them."""
+    gatherer = Gatherer()
+    items: list[Any] = []
+    try:
+        items = [item for _, item in documents(manifests.encode()) if item]
+    except Unparsable as error:
+        gatherer.unread("manifests", str(error))
+    for kind, part in PARTS.items():
+        for item in (i for i in items if i.get("kind") == kind):
+            meta = item["metadata"]
+            namespace = "" if kind in CLUSTER_SCOPED else meta.get("namespace") or "default"
+            listed = {**item, "metadata": {**meta, "namespace": namespace}}
+            try:
+                gatherer.add(kind, [msgspec.convert(listed, part)])
+            except msgspec.ValidationError as error:
+                gatherer.unread(kind, str(error))
+    return gatherer.facts()
+
+
+def serve(monkeypatch: pytest.MonkeyPatch, facts: Workloads) -> None:
+    """Make `pawl workloads` read `facts` instead of a cluster."""
+
+    async def live(_config: object) -> app.Seen:
+        return app.Seen(facts, PolicyConfig())
+
+    monkeypatch.setattr(app, "live", live)
+
+
+def cluster_of(manifests: str) -> Workloads:
+    """Return a cluster in which the workloads of the manifests are running."""
+    facts = gathered(manifests)
+    there = [p for p in facts.pods if p.node or p.uid]
+    alone = [p for p in facts.pods if not (p.node or p.uid)]
+    have = {p.owner for p in facts.pods}
+    without = [
+        c
+        for c in facts.controllers
+        if c.key not in have and c.kind != "CronJob" and not c.suspended
+    ]
+    asking = [(c.shape, max(1, c.replicas)) for c in without]
+    nodes = facts.nodes or nodes_for([*asking, *((p.shape, 1) for p in alone)])
+    turn = itertools.count()
+    made = {c.key: _pods(c, nodes, turn) for c in without}
+    running = [
+        replace(p, node=node.name, ready=True, phase="Running")
+        for p in alone
+        for node in _places(p.shape, 1, nodes, turn)
+    ]
+    claims = _claims(facts, without, made, alone)
+    return replace(
+        facts,
+        nodes=nodes,
+        pods=(*there, *running, *itertools.chain.from_iterable(made.values())),
+        controllers=tuple(
+            replace(c, replicas=len(made[c.key])) if c.key in made else c for c in facts.controllers
+        ),
+        claims=claims,
+    )
+
+
+def _claims(
+    facts: Workloads,
+    controllers: Iterable[Controller],
+    made: Mapping[str, Sequence[Pod]],
+    alone: Iterable[Pod],
+) -> tuple[Claim, ...]:
+    """Return the volume claims with those of the added pods.
+
+    A claim that no file holds and no template makes is taken to exist.
+    """
+    claims = {c.key: c for c in facts.claims}
+    for c in controllers:
+        for name in c.claims:
+            claim = Claim(namespace=c.namespace, name=name)
+            claims.setdefault(claim.key, claim)
+        for pod in made[c.key]:
+            for name in pod.claims[len(c.claims) :]:
+                claim = Claim(namespace=c.namespace, name=name, modes=("ReadWriteOnce",))
+                claims.setdefault(claim.key, claim)
+    for pod in alone:
+        for name in pod.claims:
+            claim = Claim(namespace=pod.namespace, name=name)
+            claims.setdefault(claim.key, claim)
+    return tuple(claims.values())
+
+
+def _pods(c: Controller, nodes: Sequence[Node], turn: Iterator[int]) -> list[Pod]:
+    if c.kind == "DaemonSet":
+        places = [n for n in nodes if not admits(n, c.shape, DAEMON_TOLERATIONS)]
+    else:
+        places = _places(c.shape, c.replicas, nodes, turn)
+    return [_pod(c, i, node) for i, node in enumerate(places)]
+
+
+def _places(shape: Shape, count: int, nodes: Sequence[Node], turn: Iterator[int]) -> list[Node]:
+    """Return nodes in turn, those that admit the pods if there are any."""
+    fitting = [n for n in nodes if not admits(n, shape)] or nodes
+    return [fitting[next(turn) % len(fitting)] for _ in range(count)]
+
+
+def _pod(c: Controller, i: int, node: Node) -> Pod:
+    labels = dict(c.pod_labels)
+    name = f"{c.name}-{i}"
+    if c.kind in ("Deployment", "Rollout"):
+        labels[HASH if c.kind == "Deployment" else ROLLOUT_HASH] = "5d9c7b4f6"
+        name = f"{c.name}-5d9c7b4f6-{i:05d}"
+    return Pod(
+        namespace=c.namespace,
+        name=name,
+        uid=f"{c.key}#{i}",
+        node=node.name,
+        labels=labels,
+        owner=c.key,
+        shape=c.shape,
+        claims=(*c.claims, *(f"{t}-{c.name}-{i}" for t in c.claim_templates)),
+    )
+
+
+def nodes_for(asking: Sequence[Asking]) -> tuple[Node, ...]:
+    """Return nodes that admit all these pods, except for demands that no node can meet."""
+    plain = Node(name="", labels={**SYSTEM, **_common(asking)})
+    pools: dict[tuple[tuple[str, str], ...], int] = defaultdict(int, {(): LEAST})
+    for shape, count in asking:
+        own = tuple(sorted(_labels(plain, shape).items()))
+        apart = count if shape.anti_affinity or shape.spread or shape.host_ports else 1
+        pools[own] += apart if own or apart > 1 else 0
+    apart_by = {t.key for shape, _ in asking for t in shape.anti_affinity}
+    apart_by |= {s.key for shape, _ in asking for s in shape.spread}
+    large, found = _large(plain, asking), list[Node]()
+    for own, count in pools.items():
+        for _ in range(count):
+            name = dict(own).get(HOSTNAME, f"worker-{len(found) + 1}")
+            domains = dict.fromkeys((HOSTNAME, ZONE, *apart_by), name)
+            found.append(replace(large, name=name, labels={**plain.labels, **domains, **dict(own)}))
+    return tuple(found)
+
+
+def _common(asking: Sequence[Asking]) -> dict[str, str]:
+    """Return one shared domain for pods that want to be near others."""
+    return {t.key: "assumed" for shape, _ in asking for t in shape.affinity}
+
+
+def _large(node: Node, asking: Sequence[Asking]) -> Node:
+    """Return the node with room for all pods twice, for when each has its successor beside it."""
+    extended: dict[str, int] = defaultdict(int)
+    for shape, count in asking:
+        for name, amount in shape.extended:
+            extended[name] += 2 * count * amount
+    return replace(
+        node,
+        cpu=8000 + 2 * sum(s.cpu * n for s, n in asking),
+        memory=(32 << 30) + 2 * sum(s.memory * n for s, n in asking),
+        disk=(100 << 30) + 2 * sum(s.disk * n for s, n in asking),
+        pods=110 + 2 * sum(n for _, n in asking),
+        extended=tuple(sorted(extended.items())),
+    )
+
+
+def _labels(plain: Node, shape: Shape) -> dict[str, str]:
+    """Return the labels that a plain node needs to admit the pod; {} if none would help."""
+    if not admits(plain, shape):
+        return {}
+    chosen = dict(shape.node_selector)
+    for expressions in [t.expressions for t in shape.node_terms] or [()]:
+        wanted = {**dict(_given(expressions)), **chosen}
+        if not admits(replace(plain, labels={**plain.labels, **wanted}), shape):
+            return wanted
+    return {}
+
+
+def _given(expressions: Sequence[Requirement]) -> Iterator[tuple[str, str]]:
+    """Yield a label for each requirement that asks for one."""
+    for e in expressions:
+        if e.operator == "Exists":
+            yield e.key, "true"
+        elif e.operator == "In" and e.values:
+            yield e.key, e.values[0]
+        elif (
+            e.operator in ("Gt", "Lt")
+            and e.values
+            and (bound := parse_int(e.values[0])) is not None
+        ):
+            yield e.key, str(bound + (1 if e.operator == "Gt" else -1))

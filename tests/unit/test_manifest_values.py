@@ -1,0 +1,49 @@
+"""YAML and JSON are decoded to the values that kubectl would send."""
+
+from __future__ import annotations
+
+import pytest
+
+from pawl.compat.adapters.manifests.trees import Unparsable
+from pawl.compat.adapters.manifests.values import documents, scalar
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("12", 12), ("-3", -3), ("010", 8), ("0o17", 15), ("0x1F", 31), ("0b11", 3), ("1_0", 10),
+        ("08", 8.0), ("1.5", 1.5), ("1e3", 1000.0), (".5", 0.5), ("5.", 5.0),
+        ("yes", True), ("On", True), ("y", True), ("FALSE", False), ("off", False),
+        ("12:30", "12:30"), ("2026-02-20", "2026-02-20"), ("=", "="), ("1.2.3", "1.2.3"),
+        (".inf", ".inf"), ("1e999", "1e999"), ("9" * 5000, "9" * 5000), ("٣", "٣"), ("²", "²"),
+    ],
+)  # fmt: skip
+def test_a_plain_word_is_what_kubectl_makes_of_it(text: str, value: object) -> None:
+    """By resolve.go of sigs.k8s.io/yaml. What JSON cannot hold stays text."""
+    assert scalar(text) == value
+    assert type(scalar(text)) is type(value)
+
+
+def test_what_is_quoted_is_text_and_so_is_every_key() -> None:
+    text = b"{a: '1', b: !!str 1, c: !!int '1', d: \"yes\", 5432: x, e: null, f: 'null'}"
+    assert [v for _, v in documents(text)] == [
+        {"a": "1", "b": "1", "c": 1, "d": "yes", "5432": "x", "f": "null"}
+    ]
+    literal = b"a: |\n  1\nb: >-\n  yes\n"
+    assert [v for _, v in documents(literal)] == [{"a": "1\n", "b": "yes"}]
+
+
+def test_json_is_read_as_json() -> None:
+    """Several documents in a row too, as `kubectl get -o json` in a loop writes them; and numbers
+    that no float holds are no numbers."""
+    text = b'{"a": 1e999, "b": 123456789012345678901}\n{"a":\t[true, null, 1.5]}'
+    assert list(documents(text)) == [
+        (1, {"a": "1e999", "b": 123456789012345678901}),
+        (2, {"a": [True, None, 1.5]}),
+    ]
+
+
+def test_aliases_of_aliases_are_refused_as_by_kubectl() -> None:
+    rows = [f"l{i}: &l{i} [{','.join([f'*l{i - 1}'] * 10)}]\n" for i in range(1, 10)]
+    with pytest.raises(Unparsable, match="aliases make more than 400,000 values"):
+        list(documents(("l0: &l0 [x]\n" + "".join(rows)).encode()))
