@@ -214,6 +214,7 @@ def roll(given: argparse.Namespace, way: str) -> dict[str, Any]:
     """Upgrade a new lab by one way, and return its figures; the lab is taken down after it."""
     size = {"control_planes": given.control_planes, "workers": given.workers}
     words = [f"--{name.replace('_', '-')}={number}" for name, number in size.items()]
+    words.append("--etcd=3.6.8")
     load = os.getloadavg()[0]
     try:
         call(*PAWL, "lab", "up", "--name", given.lab, "--layout", "kubeadm", *words, quiet=True)

@@ -203,7 +203,7 @@ def main() -> int:
             lab = ("--name", given.lab)
             size = (f"--control-planes={given.control_planes}", f"--workers={given.workers}")
             stack.callback(call, *PAWL, "lab", "down", *lab, quiet=True)
-            call(*PAWL, "lab", "up", *lab, "--layout", "kubeadm", *size, quiet=True)
+            call(*PAWL, "lab", "up", *lab, "--layout=kubeadm", "--etcd=3.6.8", *size, quiet=True)
             path = Path(call(*PAWL, "lab", "config", *lab).strip())
         return 0 if there_and_back(path, given.after) else 1
 

@@ -18,7 +18,7 @@ from faulty import Cluster
 from pawl_process import end_all
 
 from pawl.lab.cluster import Lab
-from pawl.lab.kubeadm.releases import by_kubeadm
+from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd
 from pawl.lab.labs import open_lab
 from pawl.lab.machines import host
 from pawl.lab.spec import LabSpec
@@ -87,7 +87,8 @@ def labs_of_this_module(request: pytest.FixtureRequest, raised: dict[str, Lab]) 
 def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
     """Makes labs: `lab_maker("roll", workers=2)` gives a lab that is up.
 
-    Keywords are fields of LabSpec, and `kubernetes` and `etcd` for versions. `start=False` only
+    Keywords are fields of LabSpec, `kubernetes` and `etcd` for versions, and `to` and `etcd_to`
+    for the upgrade targets on a kubeadm lab's mirror. `start=False` only
     names the lab and registers it for the clean-up.
     """
     try:
@@ -104,7 +105,9 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
         word: str,
         *,
         kubernetes: str = "1.36",
-        etcd: str = "3.5",
+        etcd: str = "",
+        to: tuple[str, ...] = (),
+        etcd_to: tuple[str, ...] = (),
         start: bool = True,
         **fields: object,
     ) -> Lab:
@@ -112,8 +115,11 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
             return open_lab(standing)
         lab = raised[word] = open_lab(f"t{os.getpid()}-{word}")
         if start:
-            spec = wanted(lab.name, kubernetes, etcd, **fields)
-            lab.up(spec if spec.layout == "pawl" else by_kubeadm(spec, spec.layout))
+            if fields.get("layout", "pawl") == "pawl":
+                lab.up(wanted(lab.name, kubernetes, etcd or "3.5", **fields))
+            else:
+                spec = wanted(lab.name, kubernetes, etcd or default_etcd(kubernetes), **fields)
+                lab.up(by_kubeadm(spec, spec.layout, to=to, etcd_to=etcd_to))
         return lab
 
     try:
@@ -154,10 +160,12 @@ def small_lab(lab_maker: LabMaker) -> Lab:
 def kubeadm_lab(lab_maker: LabMaker) -> Lab:
     """A cluster that kubeadm made, of three control planes, the last one with CRI-O, and two
     workers. The last test of its last module (test_kubeadm.py) upgrades it."""
-    return lab_maker("kubeadm", layout="kubeadm", control_planes=3, workers=2, cri_o=1)
+    return lab_maker(
+        "kubeadm", layout="kubeadm", etcd="3.6.8", control_planes=3, workers=2, cri_o=1
+    )
 
 
 @pytest.fixture(scope="session")
 def kubespray_lab(lab_maker: LabMaker) -> Lab:
     """A cluster as kubespray has it, of one control plane and one worker."""
-    return lab_maker("kubespray", layout="kubespray")
+    return lab_maker("kubespray", layout="kubespray", etcd="3.6.8")

@@ -17,7 +17,7 @@ from pawl_process import Event, Pawl, PawlRun
 from test_lab import all_serve, ssh
 
 from pawl.lab.cluster import Lab
-from pawl.lab.kubeadm.releases import RELEASES
+from pawl.lab.kubeadm.mirror import default_tags
 from support_binaries import binaries
 from support_failed_requests import failed_requests
 from support_pki import Credential, encoded
@@ -179,7 +179,11 @@ def images(cluster: Cluster, namespace: str, selector: str) -> set[str]:
 def test_an_add_on_of_pawl_yaml_is_upgraded_and_taken_back(
     kubeadm_lab: Lab, tmp_path: Path
 ) -> None:
-    cluster, (old, new) = Cluster(kubeadm_lab, tmp_path), [r.coredns for r in RELEASES.values()]
+    cluster = Cluster(kubeadm_lab, tmp_path)
+    old, new = (
+        default_tags(binaries("kubeadm", v, tmp_path / v) / "kubeadm", v)["coredns/coredns"][1:]
+        for v in kubeadm_lab.spec.releases
+    )
     kubectl = str(binaries("kubectl", "1.36.0", tmp_path / "bin") / "kubectl")
     own = {
         "workload": "default/DaemonSet/agent",

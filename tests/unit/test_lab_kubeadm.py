@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -11,8 +12,8 @@ import yaml
 from msgspec.structs import replace
 
 from pawl.lab import config
-from pawl.lab.kubeadm import registry
-from pawl.lab.kubeadm.releases import by_kubeadm
+from pawl.lab.kubeadm import mirror, registry
+from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd, plan_options
 from pawl.lab.machines.cloudinit import Files, Seed, render
 from pawl.lab.pki import Pki
 from pawl.lab.spec import LabSpec
@@ -30,8 +31,8 @@ PLAIN = LabSpec(
 )
 
 
-def machine(name: str, at: Path, cri_o: int = 0) -> Files:
-    lab = by_kubeadm(replace(PLAIN, cri_o=cri_o))
+def machine(name: str, at: Path, cri_o: int = 0, lab: LabSpec = PLAIN) -> Files:
+    lab = by_kubeadm(replace(lab, cri_o=cri_o))
     machines = tuple(lab.wanted())
     (own,) = (m for m in machines if m.name == name)
     return render(Seed(lab=lab, machine=own, machines=machines, pki=Pki(at / "pki"), ssh=at))
@@ -45,13 +46,75 @@ def test_its_machines_are_stacked_control_planes_workers_a_balancer_and_a_mirror
         **dict.fromkeys(("mirror", "lb")),
         **dict.fromkeys(("cp-1", "cp-2", "worker-1"), "1.36.0"),
     }
-    assert wanted[1].components["etcd"] == "3.6.8"
+    assert wanted[1].components["etcd"] == "3.5.33"
 
 
-def test_a_release_without_packages_is_refused() -> None:
-    versions = {"kubernetes": "1.35.0", "etcd": "3.5.33"}
-    with pytest.raises(Refused, match=r"1\.36\.0 and 1\.37\.0 only"):
-        by_kubeadm(LabSpec(name="k", index=0, versions=versions))
+def at_release(kubernetes: str) -> LabSpec:
+    return replace(PLAIN, versions={"kubernetes": kubernetes, "etcd": default_etcd(kubernetes)})
+
+
+@pytest.mark.parametrize(
+    ("start", "to", "kubernetes", "etcd"),
+    [
+        ("1.24.3", (), ["1.24.3", "1.25.3"], ["3.5.33"]),
+        ("1.31.4", ("1.31.9",), ["1.31.4", "1.31.9"], ["3.5.33"]),
+        (
+            "1.31.4",
+            ("1.34", "1.32.1"),
+            ["1.31.4", "1.32.1", "1.33.4", "1.34.3"],
+            ["3.5.33", "3.6.14"],
+        ),
+        ("1.99.0", (), ["1.99.0"], ["3.7.0"]),
+    ],
+)
+def test_mirror_serves_only_the_releases_on_the_upgrade_path(
+    start: str, to: tuple[str, ...], kubernetes: list[str], etcd: list[str]
+) -> None:
+    artifacts = mirror.required_artifacts(by_kubeadm(at_release(start), to=to))
+    assert [version for name, version in artifacts if name == "kubeadm"] == kubernetes
+    assert [version for name, version in artifacts if name == "etcd"] == etcd
+
+
+def test_plan_options_name_the_releases_on_the_mirror() -> None:
+    assert plan_options(by_kubeadm(at_release("1.32.3"), to=("1.34",))) == [
+        *("--to=1.34.3", "--release=1.33=1.33.4"),
+        *("--release=3.5=3.5.33", "--release=3.6=3.6.14"),
+    ]
+
+
+def test_unknown_minor_version_is_rejected_as_target() -> None:
+    with pytest.raises(Refused, match="exact version"):
+        by_kubeadm(PLAIN, to=("1.99",))
+
+
+@pytest.mark.parametrize(
+    ("release", "api", "shape", "has_watch_flag"),
+    [
+        ("1.26.0", "v1beta3", dict, False),
+        ("1.30.3", "v1beta3", dict, True),
+        ("1.31.4", "v1beta4", list, True),
+    ],
+)
+def test_kubeadm_configuration_matches_the_release(
+    release: str, api: str, shape: type, has_watch_flag: bool, tmp_path: Path
+) -> None:
+    text = machine("cp-1", tmp_path, lab=at_release(release))[
+        "/etc/kubernetes/kubeadm.yaml"
+    ].content
+    _, cluster, *_ = yaml.safe_load_all(text)
+    assert cluster["apiVersion"] == f"kubeadm.k8s.io/{api}"
+    assert isinstance(cluster["apiServer"]["extraArgs"], shape)
+    assert (b"watch-termination" in text) == has_watch_flag
+    assert cluster["etcd"]["local"]["imageTag"] == "3.5.33-0"
+
+
+def test_image_of_a_dynamically_linked_binary_contains_the_loader(tmp_path: Path) -> None:
+    registry.publish(tmp_path, "true:v1", {"/true": Path("/bin/true")})
+    layer = max((tmp_path / "blobs").iterdir(), key=lambda blob: blob.stat().st_size)
+    with tarfile.open(layer) as archive:
+        names = [Path(name).name for name in archive.getnames()]
+    assert any(name.startswith("ld-") for name in names)
+    assert "libc.so.6" in names
 
 
 def test_the_first_control_plane_inits_and_the_next_waits_for_it(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ import shutil
 import subprocess
 import tarfile
 import tempfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from importlib import resources
 from pathlib import Path
 
@@ -91,10 +91,11 @@ def _compile(source: Path, cache: Path) -> bytes:
         return out.read_bytes()
 
 
-def closure(binary: Path) -> Iterable[Path]:
+def closure(binary: Path) -> list[Path]:
     """Return the binary and every library that the loader would map, the loader included."""
     found = [binary]
-    for line in run(["ldd", str(binary)]).splitlines():
+    # ldd fails for a static binary, which needs no other file.
+    for line in run(["ldd", str(binary)], check=False).splitlines():
         words = line.split()
         path = words[2] if "=>" in words else words[0]
         if path.startswith("/"):

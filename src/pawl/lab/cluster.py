@@ -20,12 +20,13 @@ import msgspec
 from pawl.adapters.files import flock
 from pawl.lab import archive, config, monitoring, workloads
 from pawl.lab.kubeadm import image as node_image
-from pawl.lab.kubeadm import kubespray, mirror
+from pawl.lab.kubeadm import kubespray, mirror, node
+from pawl.lab.kubeadm.releases import plan_options
 from pawl.lab.machines import cgroups, cloudinit, host, image, network
 from pawl.lab.machines.addressing import MAX_LABS, capacity
 from pawl.lab.machines.machine import LabMachine, forget, new_identity
 from pawl.lab.pki import Pki, ssh_key
-from pawl.lab.probe import NotReady, Prober, wait
+from pawl.lab.probe import APPLY, NotReady, Prober, wait
 from pawl.lab.progress import Progress, Say
 from pawl.lab.spec import LabRole, LabSpec, MachineSpec, check_name
 from pawl.lab.store import LabDir, default_root, labs, write
@@ -130,8 +131,13 @@ class Lab:
             _at_once(lambda m: self._boot(self.machine(m.name)), machines)
             _at_once(lambda m: self.machine(m.name).wait_ssh(), machines)
             self._await_ready(lab, machines, progress)
+            if lab.layout == "kubeadm" and not (self.dir.path / "raised").exists():
+                node.unpin_etcd(lab, self.pki)
             write(self.dir.path / "raised", "")
             progress.note(f"lab {lab.name} is up; its configuration is {self.dir.config}")
+            if lab.layout == "kubeadm" and lab.targets:
+                options = " ".join(plan_options(lab))
+                progress.note(f"to upgrade it: pawl plan --config {self.dir.config} {options}")
         return lab
 
     def _choose(self, wanted: LabSpec | None) -> LabSpec:
@@ -189,7 +195,7 @@ class Lab:
 
     def _image(self, kind: str, versions: Mapping[str, str]) -> Path:
         """Return the image of a layout or mirror, verified once in this process."""
-        key = (kind, *sorted(versions.items()))
+        key = (kind, self.spec.token, *sorted(versions.items()))
         with self._layers_lock:
             if key not in self._layers:
                 self._cache.mkdir(parents=True, exist_ok=True)
@@ -199,13 +205,20 @@ class Lab:
     def _made(self, kind: str, versions: Mapping[str, str]) -> Path:
         images = archive.ensure(self._cache)
         if kind == "mirror":
-            return mirror.build(self._cache, self._fetch, images)
+            return mirror.build(self._cache, self._fetch, self.spec, images)
         if kind == "kubespray":
             release, etcd = versions["kubernetes"], versions["etcd"]
             return kubespray.build(self._cache, self._fetch, release, etcd, images)
         if kind == "kubeadm":
-            source = self._image("mirror", {})
             release, other = versions["kubernetes"], versions.get("cri-o")
+            if release not in self.spec.releases:
+                raise Refused(
+                    [
+                        f"the mirror of lab {self.name} has no packages of Kubernetes {release}. "
+                        f"Create a lab with `pawl lab up --layout kubeadm --to {release}`."
+                    ]
+                )
+            source = self._image("mirror", {})
             programs = self._fetch("cri-o", other).files if other else ()
             return node_image.build(self._cache, source, release, images, programs)
         artifacts = {name: self._fetch(name, version) for name, version in versions.items()}
@@ -317,7 +330,7 @@ class Lab:
 
     def _apply(self, prober: Prober, address: str, items: Iterable[workloads.Object]) -> None:
         for item in items:
-            path = workloads.place(item) + "?fieldManager=pawl-lab&force=true"
+            path = workloads.place(item) + APPLY
             wait(
                 f"{item['kind']} {item['metadata']['name']}",
                 lambda p=path, i=item: bool(prober.request(address, "PATCH", p, i)),  # type: ignore[misc]

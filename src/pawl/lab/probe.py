@@ -21,6 +21,9 @@ where others share its cores and its disk."""
 ANSWERS = 15.0
 """Seconds in which one question is answered."""
 
+APPLY = "?fieldManager=pawl-lab&force=true"
+"""The query of a server-side apply request."""
+
 
 class NotReady(PawlError):
     """Something of the lab does not become ready in time."""

@@ -94,6 +94,10 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     index: int
     versions: dict[str, str]
+    targets: tuple[str, ...] = ()
+    """Kubernetes releases that the mirror of a kubeadm lab serves for upgrades."""
+    etcd_targets: tuple[str, ...] = ()
+    """etcd releases that the mirror serves for upgrades."""
     layout: Layout = "pawl"
     topology: Topology = "external"
     control_planes: int = 3
@@ -110,6 +114,11 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def network(self) -> Network:
         return Network(self.index)
+
+    @property
+    def releases(self) -> tuple[str, ...]:
+        """The initial Kubernetes release, followed by the targets."""
+        return tuple(dict.fromkeys((self.versions["kubernetes"], *self.targets)))
 
     def machine(
         self,

@@ -1,8 +1,8 @@
 """Which release a minor means in the lab.
 
 A lab is asked for "1.36" or "1.36.0". A bare minor is resolved by this table rather than by a
-network question, so that the same command gives the same cluster offline and next year. Only
-pairs that were run in the lab stand here; any exact version is accepted too.
+network question, so that the same command gives the same cluster offline and next year. Any
+exact version is accepted too.
 """
 
 from __future__ import annotations
@@ -10,8 +10,15 @@ from __future__ import annotations
 from pawl.model.errors import Refused
 from pawl.model.version import Minor, Version
 
-KUBERNETES = {"1.36": "1.36.0", "1.37": "1.37.0"}
-ETCD = {"3.5": "3.5.33", "3.6": "3.6.14", "3.7": "3.7.1"}
+KUBERNETES = {
+    release.rpartition(".")[0]: release
+    for release in (
+        *("1.24.3", "1.25.3", "1.26.0", "1.27.0", "1.28.0", "1.29.4", "1.30.3", "1.31.4"),
+        *("1.32.3", "1.33.4", "1.34.3", "1.35.0", "1.36.0", "1.37.0"),
+    )
+}
+"""The newest release of each minor version on conda-forge, or else its first release."""
+ETCD = {"3.5": "3.5.33", "3.6": "3.6.14", "3.7": "3.7.0"}
 
 MONITORING = {"kube-state-metrics": "2.15.0"}
 """In the monitoring machine's image. Prometheus and Alertmanager are the host's packages."""
@@ -25,9 +32,14 @@ FETCH = ("artifact", "fetch", *(word for source in _SOURCES for word in ("--sour
 
 
 def intermediate_releases(source: str, target: str) -> list[str]:
-    """Return the `pawl plan` options that make an etcd upgrade pass through the lab's releases."""
+    """Return the `pawl plan` options that route an upgrade through the lab's releases.
+
+    `source` and `target` are both etcd versions or both Kubernetes versions.
+    """
     first, last = Minor.parse(source), Minor.parse(target)
+    # etcd may need a patch release of the running minor version first; Kubernetes does not.
     passed = [f"{m}={release}" for m, release in ETCD.items() if first <= Minor.parse(m) < last]
+    passed += [f"{m}={r}" for m, r in KUBERNETES.items() if first < Minor.parse(m) < last]
     return [word for release in passed for word in ("--release", release)]
 
 

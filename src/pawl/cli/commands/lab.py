@@ -13,7 +13,7 @@ from cyclopts import App, Parameter
 from pawl.cli.options import Format, Output
 from pawl.cli.tabular import emit
 from pawl.lab import load as traffic
-from pawl.lab.kubeadm.releases import by_kubeadm
+from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd
 from pawl.lab.labs import open_lab
 from pawl.lab.machines.addressing import capacity
 from pawl.lab.spec import LabRole, LabSpec, Layout, Topology
@@ -48,7 +48,19 @@ def up(
     *,
     name: Name = DEFAULT,
     kubernetes: Annotated[str, Parameter(help="Minor or exact version.")] = K8S_DEFAULT[1],
-    etcd: Annotated[str, Parameter(help="Minor or exact version.")] = ETCD_DEFAULT[1],
+    etcd: Annotated[
+        str, Parameter(help="Minor or exact version. Default: 3.5, or the minor that kubeadm uses.")
+    ] = "",
+    to: Annotated[
+        tuple[str, ...],
+        Parameter(
+            help="Kubernetes upgrade target for a kubeadm lab's mirror. Default: the next minor.",
+            negative=(),
+        ),
+    ] = (),
+    etcd_to: Annotated[
+        tuple[str, ...], Parameter(help="etcd upgrade target for the mirror.", negative=())
+    ] = (),
     layout: Annotated[
         Layout, Parameter(help="Binaries and units, or made by kubeadm, or by kubespray.")
     ] = "pawl",
@@ -76,6 +88,7 @@ def up(
         pawl lab up --monitoring --scrape 2
         pawl lab up --name stacked --topology stacked --kubernetes 1.37 --etcd 3.6
         pawl lab up --name kubeadm --layout kubeadm --workers 2 --cri-o 1
+        pawl lab up --name old --layout kubeadm --kubernetes 1.31 --to 1.34
         pawl lab up --name kubespray --layout kubespray --control-planes 1 --workers 1
     """
     problems = [
@@ -95,17 +108,18 @@ def up(
             for option, given in (("encryption", encryption), ("monitoring", monitoring))
             if given
         ]
+    elif to or etcd_to:
+        problems.append("--to and --etcd-to require --layout kubeadm or kubespray")
     if not 0 <= cri_o <= (control_planes if layout == "kubeadm" else 0):
         problems.append(f"--cri-o {cri_o}: only for control planes of --layout kubeadm")
     if problems:
         raise ConfigError("pawl lab up", problems)
+    kubernetes = resolve("kubernetes", kubernetes)
+    etcd = etcd or (ETCD_DEFAULT[1] if layout == "pawl" else default_etcd(kubernetes))
     wanted = LabSpec(
         name=name,
         index=0,
-        versions={
-            "kubernetes": resolve("kubernetes", kubernetes),
-            "etcd": resolve("etcd", etcd),
-        },
+        versions={"kubernetes": kubernetes, "etcd": resolve("etcd", etcd)},
         topology=topology,
         control_planes=control_planes,
         etcd_members=etcd_members,
@@ -115,7 +129,7 @@ def up(
         scrape=scrape if monitoring else 0.0,
     )
     if layout != "pawl":
-        wanted = by_kubeadm(wanted, layout)
+        wanted = by_kubeadm(wanted, layout, to=to, etcd_to=etcd_to)
     lab = open_lab(name)
     if name in labs(default_root()):
         for line in kept(lab.spec, wanted):
@@ -125,6 +139,8 @@ def up(
 
 SETTINGS = (
     "layout",
+    "targets",
+    "etcd_targets",
     "topology",
     "control_planes",
     "etcd_members",

@@ -744,7 +744,9 @@ _cyclopts_pawl() {
                   _arguments \
                     '*--name[Which lab.]:name' \
                     '*--kubernetes[Minor or exact version.]:kubernetes' \
-                    '*--etcd[Minor or exact version.]:etcd' \
+                    '*--etcd[Minor or exact version. Default\: 3.5, or the minor that kubeadm uses.]:etcd' \
+                    '*--to[Kubernetes upgrade target for a kubeadm lab'\''s mirror. Default\: the next minor.]:to' \
+                    '*--etcd-to[etcd upgrade target for the mirror.]:etcd-to' \
                     "*--layout[Binaries and units, or made by kubeadm, or by kubespray.]:layout:(pawl kubeadm kubespray)" \
                     "*--topology[etcd on own machines, or stacked.]:topology:(external stacked)" \
                     '*--control-planes[How many machines.]:control-planes' \

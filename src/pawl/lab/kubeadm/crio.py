@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 
 from pawl.lab.kubeadm.releases import PAUSE
 from pawl.lab.machines.cloudinit import Files, Seed
@@ -24,17 +25,18 @@ pause_command = ""
 [crio.network]
 plugin_dirs = ["/usr/lib/cni"]
 """
-_REGISTRIES = """\
+_REGISTRY = """\
 [[registry]]
-location = "registry.k8s.io"
+location = "{}"
 [[registry.mirror]]
 location = "{}"
 insecure = true
 """
 
 
-def render(seed: Seed, files: Files) -> None:
+def render(seed: Seed, files: Files, registries: Iterable[str]) -> None:
     files.text("/etc/crio/crio.conf", _CONFIG)
-    files.text("/etc/containers/registries.conf", _REGISTRIES.format(seed.lab.network.mirror))
+    mirrors = "".join(_REGISTRY.format(name, seed.lab.network.mirror) for name in registries)
+    files.text("/etc/containers/registries.conf", mirrors)
     anything = {"default": [{"type": "insecureAcceptAnything"}]}
     files.text("/etc/containers/policy.json", json.dumps(anything))

@@ -42,7 +42,8 @@ def build(
         for program in programs:
             image.link(program.path, draft / "usr/local/bin" / program.name)
         try:
-            run(["unshare", "--mount", "sh", str(script), str(draft), str(source)], timeout=300)
+            arguments = (str(draft), str(source), packages.revision(version))
+            run(["unshare", "--mount", "sh", str(script), *arguments], timeout=300)
         finally:
             for left in ("mounts", "work"):
                 shutil.rmtree(f"{draft}.{left}", ignore_errors=True)

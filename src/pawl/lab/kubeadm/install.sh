@@ -1,10 +1,10 @@
 #!/bin/sh
-# Installs and holds all packages of a directory in a machine image, as on a machine that runs it.
+# Installs and holds the packages of one release in a machine image, as on a machine that runs it.
 # Runs in a mount namespace of its own, so that every mount is gone when it ends.
 #
-# usage: install.sh IMAGE DIRECTORY
+# usage: install.sh IMAGE DIRECTORY VERSION
 set -eu
-image=$1 packages=$2
+image=$1 packages=$2 version=$3
 below=$image.mounts
 mkdir -p "$below" "$image.work"
 mount -t tmpfs tmpfs "$below"
@@ -16,5 +16,5 @@ mount --bind "$packages" "$below/machine/mnt"
 # shellcheck disable=SC2016 # the inner shell expands these
 chroot "$below/machine" sh -ec '
     export DEBIAN_FRONTEND=noninteractive
-    dpkg --force-unsafe-io --install /mnt/*.deb
-    apt-mark hold $(for package in /mnt/*.deb; do dpkg-deb --field "$package" Package; done)'
+    dpkg --force-unsafe-io --install /mnt/cri-tools_*.deb /mnt/kube*_"$1"_*.deb
+    apt-mark hold cri-tools kubeadm kubectl kubelet' sh "$version"

@@ -13,11 +13,12 @@ from typing import Any
 import yaml
 
 from pawl.lab.kubeadm import node
-from pawl.lab.kubeadm.releases import RELEASES
+from pawl.lab.kubeadm.releases import CRICTL
 from pawl.lab.machines import image
 from pawl.lab.machines.cloudinit import File, Files, Seed
 from pawl.lab.roles import worker
 from pawl.model.settings.layout import ProgramConfig
+from pawl.model.version import Minor
 from pawl.ports.artifacts import Artifact
 
 BIN = "/usr/local/bin"
@@ -94,8 +95,7 @@ def build(
     cache: Path, fetch: Callable[[str, str], Artifact], version: str, etcd: str, archive: Path
 ) -> Path:
     """Return the image with the programs of a release; make it if the cache has none."""
-    wanted = {"kubernetes": version, "kubeadm": version, "etcd": etcd}
-    wanted["crictl"] = RELEASES[version].crictl
+    wanted = {"kubernetes": version, "kubeadm": version, "etcd": etcd, "crictl": CRICTL}
     files = {f.name: f for name, at in wanted.items() for f in fetch(name, at).files}
 
     def fill(draft: Path) -> None:
@@ -137,7 +137,7 @@ def _kubelet(seed: Seed, files: Files) -> None:
         "authorization": {"mode": "Webhook"},
         "clusterDomain": "cluster.local",
         "clusterDNS": [str(seed.lab.network.services[10])],
-        "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
+        **worker.runtime_settings(seed),
         "rotateCertificates": True,
         **worker.HERE,
     }
@@ -147,7 +147,8 @@ def _kubelet(seed: Seed, files: Files) -> None:
         f'KUBE_LOG_LEVEL="--v=2"\nKUBELET_ADDRESS="--node-ip={seed.address()}"\n'
         'KUBELET_ARGS="--bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf \\\n'
         f"--config={_CONFIG} \\\n--kubeconfig=/etc/kubernetes/kubelet.conf \\\n"
-        f'--node-labels=pawl.dev/pool={seed.machine.pool}  "\n',
+        + "".join(f"{flag} \\\n" for flag in worker.runtime_flags(seed))
+        + f'--node-labels=pawl.dev/pool={seed.machine.pool}  "\n',
         0o600,
     )
     files.text("/etc/systemd/system/kubelet.service", _KUBELET)
@@ -186,8 +187,9 @@ def _etcd(seed: Seed, files: Files) -> None:
         "PEER_CERT_FILE": f"{own}.pem",
         "PEER_KEY_FILE": f"{own}-key.pem",
         "PEER_CLIENT_CERT_AUTH": "True",
-        "EXPERIMENTAL_INITIAL_CORRUPT_CHECK": "True",
     }
+    if Minor.parse(seed.machine.versions["etcd"]) < Minor(3, 7):  # 3.7 removed the flag
+        settings["EXPERIMENTAL_INITIAL_CORRUPT_CHECK"] = "True"
     lines = "".join(f"ETCD_{key}={value}\n" for key, value in settings.items())
     files.text(PROGRAMS["etcd"].flags, f"{lines}ETCDCTL_ENDPOINTS=https://127.0.0.1:2379\n")
     files.text("/etc/systemd/system/etcd.service", _ETCD)

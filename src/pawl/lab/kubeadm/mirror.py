@@ -1,82 +1,88 @@
-"""The image of the machine that stands for pkgs.k8s.io and registry.k8s.io in a lab."""
+"""Builds the image of the machine that replaces pkgs.k8s.io and registry.k8s.io in a lab."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
 
-from pawl.adapters.artifacts.catalog import COMPONENTS
 from pawl.lab.archive import program_of
 from pawl.lab.kubeadm import packages, registry
-from pawl.lab.kubeadm.releases import ETCD_BETWEEN, PAUSE, RELEASES
+from pawl.lab.kubeadm.releases import COREDNS, CRICTL, PAUSE
 from pawl.lab.machines import image
 from pawl.lab.machines.go_runtime import GOGC
+from pawl.lab.shell import run
+from pawl.lab.spec import LabSpec
 from pawl.model.settings.layout import CONTROL_PLANE
-from pawl.ports.artifacts import Artifact, ArtifactFile
+from pawl.ports.artifacts import Artifact
 
 ROOT = "srv/mirror"
-"""What the machine serves (`labapp mirror`)."""
-_PACKAGED = ("kubelet", "kubeadm", "kubectl", "crictl")
-_ETCD = COMPONENTS["etcd"].binaries
-
-Programs = dict[str, ArtifactFile]
+"""The directory that `labapp mirror` serves."""
+_IMAGES = f"{ROOT}/images"
+_PACKAGED = ("kubelet", "kubeadm", "kubectl")
 
 
-def build(cache: Path, fetch: Callable[[str, str], Artifact], archive: Path) -> Path:
-    """Return the image of the mirror; make it if the cache has none.
-
-    `fetch` gives the verified programs of a product at a version. Raises `ArtifactError`.
-    """
-    found = {version: _programs(fetch, version) for version in RELEASES}
-    between = {file.name: file for file in fetch("etcd", ETCD_BETWEEN).files}
-    makers = ("mirror.py", "packages.py", "registry.py")
-    inputs = [GOGC, *(Path(__file__).with_name(name).read_text() for name in makers)]
-    inputs += [
-        f"{version} {name} {file.sha256}"
-        for version, programs in {**found, ETCD_BETWEEN: between}.items()
-        for name, file in programs.items()
+def required_artifacts(lab: LabSpec) -> list[tuple[str, str]]:
+    """Return the component and version of every artifact that the lab's mirror serves."""
+    etcd = dict.fromkeys((lab.versions["etcd"], *lab.etcd_targets))
+    return [
+        *((name, version) for version in lab.releases for name in ("kubernetes", "kubeadm")),
+        *(("etcd", version) for version in etcd),
+        ("crictl", CRICTL),
+        ("coredns", COREDNS),
     ]
 
+
+def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, archive: Path) -> Path:
+    """Return the image of the lab's mirror, building it if it is not cached.
+
+    `fetch` returns the verified binaries of a component at a version. Raises `ArtifactError`.
+    """
+    artifacts = {key: fetch(*key) for key in required_artifacts(lab)}
+    makers = ("mirror.py", "packages.py", "registry.py")
+    inputs = [GOGC, PAUSE, *(Path(__file__).with_name(name).read_text() for name in makers)]
+    inputs += sorted(
+        f"{a.version} {f.name} {f.sha256}" for a in artifacts.values() for f in a.files
+    )
+
     def fill(draft: Path) -> None:
-        for version, programs in found.items():
-            _publish(draft / ROOT, version, programs, program_of(archive))
-        etcd = f"etcd:{ETCD_BETWEEN}-0"
-        registry.publish(draft / ROOT / "images", etcd, _files(between, *_ETCD))
+        crictl = ("crictl", CRICTL, artifacts["crictl", CRICTL].file("crictl").path)
+        repositories: dict[str, list[packages.Binary]] = {}
+        tags = {"pause": {PAUSE}, "coredns/coredns": set()}
+        for version in lab.releases:
+            files = (*artifacts["kubernetes", version].files, *artifacts["kubeadm", version].files)
+            binaries = {file.name: file.path for file in files}
+            repository = repositories.setdefault(version.rpartition(".")[0], [crictl])
+            repository += [(name, version, binaries[name]) for name in _PACKAGED]
+            for name in (*CONTROL_PLANE, "kube-proxy"):
+                tools = registry.network_tools() if name == "kube-proxy" else {}
+                content = {f"{registry.BIN}/{name}": binaries[name], **tools}
+                registry.publish(draft / _IMAGES, f"{name}:v{version}", content)
+            defaults = default_tags(binaries["kubeadm"], version)
+            for name, needed in tags.items():
+                needed.add(defaults[name])
+        for minor, repository in repositories.items():
+            packages.publish(draft / ROOT, minor, repository)
+        for (name, _), artifact in artifacts.items():
+            if name == "etcd":
+                publish_etcd(draft, artifact)
+        coredns = {"/coredns": artifacts["coredns", COREDNS].file("coredns").path}
+        for tag in tags["coredns/coredns"]:
+            registry.publish(draft / _IMAGES, f"coredns/coredns:{tag}", coredns)
+        pause = {"/labapp": program_of(archive)}
+        for tag in tags["pause"]:
+            registry.publish(draft / _IMAGES, f"pause:{tag}", pause, ("/labapp", "pause"))
 
     return image.make(cache, inputs, archive, fill)
 
 
-def _programs(fetch: Callable[[str, str], Artifact], version: str) -> Programs:
-    with_it = RELEASES[version]
-    artifacts = (
-        fetch("kubernetes", version),
-        fetch("kubeadm", version),
-        fetch("crictl", with_it.crictl),
-        fetch("etcd", with_it.etcd),
-        fetch("coredns", with_it.coredns),
-    )
-    return {file.name: file for artifact in artifacts for file in artifact.files}
+def default_tags(kubeadm: Path, version: str) -> dict[str, str]:
+    """Return the tag of each image that a kubeadm binary installs, keyed by repository name."""
+    listed = run([str(kubeadm), "config", "images", "list", f"--kubernetes-version=v{version}"])
+    return dict(reference.partition("/")[2].split(":") for reference in listed.split())
 
 
-def _publish(root: Path, version: str, programs: Programs, labapp: Path) -> None:
-    with_it = RELEASES[version]
-    packages.publish(
-        root,
-        {
-            name: (with_it.crictl if name == "crictl" else version, programs[name].path)
-            for name in _PACKAGED
-        },
-    )
-    images = {f"{name}:v{version}": _files(programs, name) for name in CONTROL_PLANE}
-    images[f"kube-proxy:v{version}"] = _files(programs, "kube-proxy") | registry.iptables()
-    images[f"etcd:{with_it.etcd}-0"] = _files(programs, *_ETCD)
-    for name, files in images.items():
-        registry.publish(root / "images", name, files)
-    dns = {"/coredns": programs["coredns"].path}
-    registry.publish(root / "images", f"coredns/coredns:v{with_it.coredns}", dns)
-    pause = {"/labapp": labapp}
-    registry.publish(root / "images", f"pause:{PAUSE}", pause, ("/labapp", "pause"))
-
-
-def _files(programs: Programs, *names: str) -> dict[str, Path]:
-    return {f"{registry.BIN}/{name}": programs[name].path for name in names}
+def publish_etcd(machine_root: Path, etcd: Artifact) -> None:
+    """Add an etcd image to the mirror whose root file system is `machine_root`."""
+    content = {f"{registry.BIN}/{file.name}": file.path for file in etcd.files}
+    entry_point = (f"{registry.BIN}/etcd",)
+    registry.publish(machine_root / _IMAGES, f"etcd:{etcd.version}-0", content, entry_point)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+from contextlib import closing
 from typing import Any
 
 import yaml
@@ -10,11 +12,19 @@ import yaml
 from pawl.lab.kubeadm import crio, packages
 from pawl.lab.kubeadm.releases import PAUSE
 from pawl.lab.machines.cloudinit import File, Files, Seed
+from pawl.lab.pki import Pki
+from pawl.lab.probe import APPLY, Prober, wait
 from pawl.lab.roles import worker
-from pawl.lab.spec import MachineSpec
+from pawl.lab.spec import LabSpec, MachineSpec
+from pawl.model.version import Minor
+from pawl.model.version_table import WATCH_TERMINATION_SINCE
+from pawl.rules.graceful_stop import DELAY, WATCHES
 
 _FILE = "/etc/kubernetes/kubeadm.yaml"
-_API = "kubeadm.k8s.io/v1beta4"
+_PULL_FILE = "/root/kubeadm-images.yaml"
+_V1BETA4_SINCE = Minor(1, 31)
+_REGISTRIES = ("registry.k8s.io", "k8s.gcr.io")
+"""The default image repositories of kubeadm. Early 1.24 releases use the second."""
 
 _UNIT = """\
 [Unit]
@@ -30,7 +40,6 @@ RestartSec=5
 {waits}ExecStart={kubeadm} {verb} --config {file}
 """
 _WAIT = "ExecStartPre=/bin/bash -c 'until (: </dev/tcp/{}/{}) 2>/dev/null; do sleep 0.5; done'\n"
-_PULL = "ExecStartPre={} config images pull --kubernetes-version v{} --cri-socket {}\n"
 
 _REGISTRY = """\
   [plugins."io.containerd.grpc.v1.cri".registry]
@@ -41,10 +50,9 @@ _REGISTRY = """\
 def render(seed: Seed, files: Files) -> None:
     """Everything that makes the image with the packages into this node."""
     host(seed, files)
-    minor = seed.machine.versions["kubernetes"].rpartition(".")[0]
     files.text(
         "/etc/apt/sources.list.d/kubernetes.list",
-        f"deb [trusted=yes] http://pkgs.k8s.io/{packages.repository(minor)}/ /\n",
+        f"deb [trusted=yes] http://pkgs.k8s.io/{packages.repository(str(seed.minor))}/ /\n",
     )
     if seed.machine.role == "control-plane":
         authorities(seed, files, "/etc/kubernetes/pki")
@@ -58,13 +66,14 @@ def host(seed: Seed, files: Files) -> None:
         "/etc/containerd/config.toml",
         worker.containerd(f"registry.k8s.io/pause:{PAUSE}") + _REGISTRY,
     )
-    files.text(
-        "/etc/containerd/certs.d/registry.k8s.io/hosts.toml",
-        f'server = "https://registry.k8s.io"\n\n[host."http://{mirror}"]\n'
-        '  capabilities = ["pull", "resolve"]\n',
-    )
+    for registry in _REGISTRIES:
+        files.text(
+            f"/etc/containerd/certs.d/{registry}/hosts.toml",
+            f'server = "https://{registry}"\n\n[host."http://{mirror}"]\n'
+            '  capabilities = ["pull", "resolve"]\n',
+        )
     if "cri-o" in seed.machine.versions:
-        crio.render(seed, files)
+        crio.render(seed, files, _REGISTRIES)
     runtime, socket = _runtime(seed.machine)
     files.text("/etc/crictl.yaml", f"runtime-endpoint: {socket}\n")
     files.text("/etc/cni/net.d/10-lab.conflist", json.dumps(worker.cni(seed), indent=1))
@@ -101,14 +110,15 @@ def first_boot(
     other, since etcd takes one learner at a time. `then`: lines for the unit, for afterwards."""
     planes = [m for m in seed.machines if m.role == "control-plane"]
     waits = _WAIT.format(seed.lab.network.mirror, 80)
-    runtime, socket = _runtime(seed.machine)
+    runtime, _ = _runtime(seed.machine)
     if seed.machine == planes[0]:
         verb, documents = "init", init
     else:
         verb, documents = "join", [_join(seed)]
         if seed.machine in planes:
             # All pull at once, while the first one inits, and not one after the other as they join.
-            waits += _PULL.format(kubeadm, seed.machine.versions["kubernetes"], socket)
+            files.text(_PULL_FILE, yaml.safe_dump_all(init), 0o600)
+            waits += f"ExecStartPre={kubeadm} config images pull --config {_PULL_FILE}\n"
             waits += _WAIT.format(seed.address(planes[planes.index(seed.machine) - 1]), 6443)
     files.text(_FILE, yaml.safe_dump_all(documents, sort_keys=False), 0o600)
     unit = _UNIT.format(runtime=runtime, waits=waits, kubeadm=kubeadm, verb=verb, file=_FILE)
@@ -119,7 +129,7 @@ def _runtime(machine: MachineSpec) -> tuple[str, str]:
     """Return the unit of its container runtime, and where that listens."""
     if "cri-o" in machine.versions:
         return "crio.service", crio.SOCKET
-    return "containerd.service", "unix:///run/containerd/containerd.sock"
+    return "containerd.service", worker.SOCKET
 
 
 def _token(seed: Seed) -> str:
@@ -131,7 +141,7 @@ def _registration(seed: Seed) -> dict[str, Any]:
         "name": seed.machine.name,
         "criSocket": _runtime(seed.machine)[1],
         "kubeletExtraArgs": _flags(
-            {"node-ip": seed.address(), "node-labels": f"pawl.dev/pool={seed.machine.pool}"}
+            seed, {"node-ip": seed.address(), "node-labels": f"pawl.dev/pool={seed.machine.pool}"}
         ),
         # An error because of cgroup v1, where this host has that.
         "ignorePreflightErrors": ["SystemVerification"],
@@ -142,7 +152,14 @@ def _endpoint(seed: Seed) -> dict[str, Any]:
     return {"advertiseAddress": seed.address(), "bindPort": 6443}
 
 
-def _flags(flags: dict[str, str]) -> list[dict[str, str]]:
+def _api_version(seed: Seed) -> str:
+    return f"kubeadm.k8s.io/{'v1beta4' if seed.minor >= _V1BETA4_SINCE else 'v1beta3'}"
+
+
+def _flags(seed: Seed, flags: dict[str, str]) -> list[dict[str, str]] | dict[str, str]:
+    """Return `extraArgs`, which is a map in v1beta3 and a list in v1beta4."""
+    if seed.minor < _V1BETA4_SINCE:
+        return flags
     return [{"name": name, "value": value} for name, value in flags.items()]
 
 
@@ -153,7 +170,7 @@ def _join(seed: Seed) -> dict[str, Any]:
         "unsafeSkipCAVerification": True,
     }
     document = {
-        "apiVersion": _API,
+        "apiVersion": _api_version(seed),
         "kind": "JoinConfiguration",
         "discovery": {"bootstrapToken": discovery},
         "nodeRegistration": _registration(seed),
@@ -166,9 +183,14 @@ def _join(seed: Seed) -> dict[str, Any]:
 def initial(seed: Seed) -> list[dict[str, Any]]:
     """Return what `kubeadm init` is told."""
     network = seed.lab.network
+    # The same flags as in lab/roles/control_plane.py. With a single API server, a shutdown delay
+    # only extends the downtime.
+    shutdown = {DELAY.removeprefix("--"): "5s" if seed.lab.control_planes > 1 else "0s"}
+    if seed.minor >= WATCH_TERMINATION_SINCE:
+        shutdown[WATCHES.removeprefix("--")] = "2s"
     return [
         {
-            "apiVersion": _API,
+            "apiVersion": _api_version(seed),
             "kind": "InitConfiguration",
             # Valid for ever, so that a machine can be added at any time.
             "bootstrapTokens": [{"token": _token(seed), "ttl": "0s"}],
@@ -176,28 +198,22 @@ def initial(seed: Seed) -> list[dict[str, Any]]:
             "nodeRegistration": _registration(seed),
         },
         {
-            "apiVersion": _API,
+            "apiVersion": _api_version(seed),
             "kind": "ClusterConfiguration",
             "clusterName": seed.lab.name,
             "kubernetesVersion": f"v{seed.machine.versions['kubernetes']}",
             "controlPlaneEndpoint": f"{network.load_balancer}:6443",
+            "etcd": {"local": {"imageTag": f"{seed.machine.versions['etcd']}-0"}},
             "networking": {
                 "podSubnet": str(network.pods),
                 "serviceSubnet": str(network.services),
             },
             "apiServer": {
                 "certSANs": [str(network.load_balancer), "lb"],
-                # As in pawl's own layout (lab/roles/control_plane.py says why). Where there is one
-                # API server alone, a delay only keeps the API away for longer.
-                "extraArgs": _flags(
-                    {
-                        "shutdown-delay-duration": "5s" if seed.lab.control_planes > 1 else "0s",
-                        "shutdown-watch-termination-grace-period": "2s",
-                    }
-                ),
+                "extraArgs": _flags(seed, shutdown),
             },
             # Each machine knows its pod range from its slot (lab/machines/addressing.py).
-            "controllerManager": {"extraArgs": _flags({"allocate-node-cidrs": "false"})},
+            "controllerManager": {"extraArgs": _flags(seed, {"allocate-node-cidrs": "false"})},
         },
         {
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
@@ -212,3 +228,22 @@ def initial(seed: Seed) -> list[dict[str, Any]]:
             "conntrack": {"maxPerCore": 0, "min": 0},
         },
     ]
+
+
+def unpin_etcd(lab: LabSpec, pki: Pki) -> None:
+    """Remove `etcd.local.imageTag` from kubeadm-config, so that upgrades include etcd.
+
+    The lab sets the tag only to choose the etcd that the cluster starts with.
+    """
+    path = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config"
+    balancer = str(lab.network.load_balancer)
+    with closing(Prober(lab, pki)) as prober:
+
+        def unpin() -> bool:
+            item = prober.request(balancer, "GET", path)
+            text = item["data"]["ClusterConfiguration"]
+            item["data"]["ClusterConfiguration"] = re.sub(r"(?m)^ +imageTag: .*\n", "", text)
+            item["metadata"].pop("managedFields", None)
+            return bool(prober.request(balancer, "PATCH", path + APPLY, item))
+
+        wait("the update of kubeadm-config", unpin)

@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import hashlib
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from email.utils import formatdate
 from pathlib import Path
 
 from pawl.lab.machines.image import link
 from pawl.lab.shell import run
 from pawl.lab.store import write
-from pawl.model.version import Version
+
+Binary = tuple[str, str, Path]
+"""The name, version and file of a binary."""
 
 _KUBELET = """\
 [Unit]
@@ -82,13 +84,11 @@ def revision(version: str) -> str:
     return f"{version}-1.1"
 
 
-def publish(root: Path, programs: Mapping[str, tuple[str, Path]]) -> None:
-    """Write the repository of one minor below `root`, with `programs`: name -> version and file.
-    The kubelet's version says of which minor."""
-    version = Version.parse(programs["kubelet"][0])
-    directory = root / repository(f"{version.major}.{version.minor}")
+def publish(root: Path, minor: str, binaries: Iterable[Binary]) -> None:
+    """Write the repository of a minor version below `root`, with one package per binary."""
+    directory = root / repository(minor)
     (directory / "amd64").mkdir(parents=True)
-    index = "\n".join(_package(directory, name, *made) for name, made in sorted(programs.items()))
+    index = "\n".join(_package(directory, *binary) for binary in sorted(binaries))
     write(directory / "Packages", index)
     digest = hashlib.sha256(index.encode()).hexdigest()
     write(

@@ -27,8 +27,12 @@ def publish(
     root: Path, image: str, files: Mapping[str, Path], entry_point: Iterable[str] = ()
 ) -> None:
     """Write an image ("etcd:3.6.8-0") below `root`, with `files`: path in the image -> file here.
-    It starts with `entry_point`, else with the first file."""
-    archive = layer({path: source.read_bytes() for path, source in files.items()})
+    It starts with `entry_point`, else with the first file.
+
+    The image also gets the dynamic loader and the shared libraries that its files need.
+    """
+    libraries = {str(file): file for source in files.values() for file in closure(source)[1:]}
+    archive = layer({path: source.read_bytes() for path, source in {**libraries, **files}.items()})
     digest = _blob(root, archive)
     configuration = {
         "architecture": Platform.here().arch,
@@ -59,14 +63,13 @@ def _blob(root: Path, content: bytes) -> str:
     return digest
 
 
-def iptables() -> dict[str, Path]:
-    """Return this host's iptables with all that it loads, for kube-proxy's image.
+def network_tools() -> dict[str, Path]:
+    """Return this host's iptables and conntrack binaries, for the kube-proxy image.
 
-    Its pods write the rules of machines that run this host's programs, and two kinds of rules would
-    not know each other.
+    Lab machines run the host's iptables, and kube-proxy must use the same backend. Older kube-proxy
+    releases run conntrack to delete stale UDP entries.
     """
     program = Path("/usr/sbin/iptables").resolve()
-    modules = sorted(Path("/usr/lib").glob("*/xtables/*.so"))
-    loaded = {file for part in (program, *modules) for file in closure(part)}
+    files = [Path("/usr/sbin/conntrack"), *sorted(Path("/usr/lib").glob("*/xtables/*.so"))]
     names = [f"{ip}tables{verb}" for ip in ("ip", "ip6") for verb in ("", "-save", "-restore")]
-    return {str(file): file for file in sorted(loaded)} | {f"/usr/sbin/{n}": program for n in names}
+    return {str(file): file for file in files} | {f"/usr/sbin/{name}": program for name in names}

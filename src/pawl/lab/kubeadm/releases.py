@@ -1,39 +1,83 @@
-"""Which releases the mirror holds, and what kubeadm of each installs beside Kubernetes."""
+"""Chooses the releases that a kubeadm lab runs and that its mirror serves."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
+from pawl.compat.knowledge.store import shipped
 from pawl.lab.spec import LabSpec, Layout
-from pawl.model.errors import Refused
+from pawl.lab.versions import ETCD, KUBERNETES, resolve
+from pawl.model.version import Minor, Version
+from pawl.rules.default_etcd import DEFAULT
 
 PAUSE = "3.10.2"
-"""Tag of the pause image that both releases name."""
-
-ETCD_BETWEEN = "3.6.14"
-"""A release that etcd asks for between those of the two kubeadms (etcd_rules.json)."""
-
-
-class Release(msgspec.Struct, frozen=True, kw_only=True):
-    """Versions that go with one release of Kubernetes (its cmd/kubeadm/app/constants)."""
-
-    etcd: str
-    coredns: str
-    crictl: str
+"""The tag of the sandbox image in the container runtime's configuration."""
+COREDNS = "1.14.6"
+"""The CoreDNS build that the mirror serves under every CoreDNS tag."""
+CRICTL = "1.37.0"
+"""The crictl build in every package repository. It uses CRI v1, which all lab runtimes serve."""
 
 
-RELEASES = {
-    "1.36.0": Release(etcd="3.6.8", coredns="1.14.2", crictl="1.36.0"),
-    "1.37.0": Release(etcd="3.7.0", coredns="1.14.6", crictl="1.37.0"),
-}
+def default_etcd(kubernetes: str) -> str:
+    """Return the lab's release of the etcd minor version that kubeadm installs.
+
+    Using one patch release per etcd minor version lets labs share a few builds.
+    """
+    minor = Minor.parse(kubernetes)
+    defaults = {
+        Minor.parse(row.minor): row.value
+        for row in shipped().demands
+        if (row.on, row.demand) == ("etcd", DEFAULT)
+    }
+    installed = defaults[max((m for m in defaults if m <= minor), default=min(defaults))]
+    return ETCD.get(str(Minor.parse(installed)), installed)
 
 
-def by_kubeadm(lab: LabSpec, layout: Layout = "kubeadm") -> LabSpec:
-    """`lab` as kubeadm makes it, alone or through kubespray: stacked, with the etcd that it brings.
-    Raises `Refused`."""
-    kubernetes = lab.versions["kubernetes"]
-    if kubernetes not in RELEASES:
-        known = " and ".join(RELEASES)
-        raise Refused([f"the lab has packages of Kubernetes {known} only, not of {kubernetes}"])
-    versions = {"kubernetes": kubernetes, "etcd": RELEASES[kubernetes].etcd}
-    return msgspec.structs.replace(lab, layout=layout, topology="stacked", versions=versions)
+def plan_options(lab: LabSpec) -> list[str]:
+    """Return the `pawl plan` options for an upgrade to the newest release on the lab's mirror."""
+    *passed, target = lab.targets or lab.releases
+    pinned = {Minor.parse(release): release for release in (*passed, *lab.etcd_targets)}
+    pinned.pop(Minor.parse(target), None)
+    return [f"--to={target}", *(f"--release={m}={release}" for m, release in pinned.items())]
+
+
+def by_kubeadm(
+    lab: LabSpec,
+    layout: Layout = "kubeadm",
+    *,
+    to: Sequence[str] = (),
+    etcd_to: Sequence[str] = (),
+) -> LabSpec:
+    """Return `lab` with a kubeadm or kubespray layout and the upgrade targets for its mirror.
+
+    Args:
+        lab: The lab, with exact versions of Kubernetes and etcd.
+        layout: "kubeadm" or "kubespray".
+        to: Kubernetes targets, as minor or exact versions. Minor versions in between are added.
+            The default is the next minor version, if the lab has a default release for it.
+        etcd_to: etcd targets. The default is the lab's release of each etcd minor version up to
+            the one that kubeadm installs with the newest Kubernetes target.
+
+    Raises:
+        Refused: A minor version has no default release.
+    """
+    start = Minor.parse(lab.versions["kubernetes"])
+    if not to and str(start + 1) in KUBERNETES:
+        to = (str(start + 1),)
+    targets = {Version.parse(resolve("kubernetes", version)) for version in to}
+    named = {target.minor_line for target in targets}
+    last = max(named, default=start)
+    between = {start + n for n in range(1, last - start)} - named
+    targets |= {Version.parse(resolve("kubernetes", str(minor))) for minor in between}
+    if not etcd_to:
+        oldest, newest = Minor.parse(lab.versions["etcd"]), Minor.parse(default_etcd(str(last)))
+        etcd_to = [minor for minor in ETCD if oldest <= Minor.parse(minor) <= newest]
+    return msgspec.structs.replace(
+        lab,
+        layout=layout,
+        topology="stacked",
+        targets=tuple(map(str, sorted(targets))),
+        etcd_targets=tuple(resolve("etcd", version) for version in etcd_to),
+    )

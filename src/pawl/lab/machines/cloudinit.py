@@ -18,6 +18,7 @@ from pawl.lab.machines.go_runtime import GOGC
 from pawl.lab.pki import Pki, ssh_key
 from pawl.lab.spec import LabSpec, MachineSpec
 from pawl.model.settings.layout import LayoutConfig
+from pawl.model.version import Minor
 
 USER = "ops"
 """Who pawl logs in as, as in most companies: somebody with sudo. Root can log in too."""
@@ -54,6 +55,11 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
     def api(self) -> str:
         """What clients connect to: the load balancer."""
         return f"https://{self.lab.network.load_balancer}:6443"
+
+    @property
+    def minor(self) -> Minor:
+        """The machine's Kubernetes minor version."""
+        return Minor.parse(self.machine.versions["kubernetes"])
 
     def with_etcd(self) -> list[MachineSpec]:
         return [m for m in self.machines if m.has_etcd]

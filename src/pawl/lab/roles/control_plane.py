@@ -10,6 +10,8 @@ import base64
 import hashlib
 
 from pawl.lab.machines.cloudinit import File, Files, Seed
+from pawl.model.version_table import WATCH_TERMINATION_SINCE
+from pawl.rules.graceful_stop import WATCHES
 
 _PKI = "/etc/kubernetes/pki"
 
@@ -111,12 +113,13 @@ def _api_server(seed: Seed, files: Files) -> None:
         "--audit-log-maxbackup=2",
         "--profiling=false",
         # Requests are still served for 5 s after SIGTERM, then watches are ended and kept
-        # connections get a GOAWAY. Without the second flag a stop waits 60 s for the watches. Not
+        # connections get a GOAWAY. Without `WATCHES` a stop waits 60 s for the watches. Not
         # --shutdown-send-retry-after: its 429 makes a client on a kept connection wait for 5 s,
         # where a GOAWAY has it ask again at once, through a balancer that knows better already.
         "--shutdown-delay-duration=5s",
-        "--shutdown-watch-termination-grace-period=2s",
     ]
+    if seed.minor >= WATCH_TERMINATION_SINCE:
+        flags.append(f"{WATCHES}=2s")
     if seed.lab.encryption:
         flags.append("--encryption-provider-config=/etc/kubernetes/encryption.yaml")
     files.flags(seed, "kube-apiserver", flags)

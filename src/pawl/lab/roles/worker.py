@@ -6,8 +6,12 @@ import json
 from typing import Any
 
 from pawl.lab.machines.cloudinit import File, Files, Seed
+from pawl.model.version import Minor
 
 PAUSE = "pawl.lab/pause:1"
+SOCKET = "unix:///run/containerd/containerd.sock"
+_ENDPOINT_SETTING_SINCE = Minor(1, 27)
+"""The first release whose KubeletConfiguration has `containerRuntimeEndpoint`."""
 
 _CONTAINERD = """\
 version = 2
@@ -47,12 +51,23 @@ def containerd(pause: str) -> str:
     return _CONTAINERD.replace("PAUSE", pause)
 
 
+def runtime_settings(seed: Seed) -> dict[str, str]:
+    """Return the kubelet setting for the containerd socket, if the kubelet supports it."""
+    return {} if runtime_flags(seed) else {"containerRuntimeEndpoint": SOCKET}
+
+
+def runtime_flags(seed: Seed) -> list[str]:
+    """Return the kubelet flag for the containerd socket, if the kubelet lacks the setting."""
+    is_old = seed.minor < _ENDPOINT_SETTING_SINCE
+    return [f"--container-runtime-endpoint={SOCKET}"] if is_old else []
+
+
 def render(seed: Seed, files: Files) -> None:
     name, address = seed.machine.name, seed.address()
     pki = "/etc/kubernetes/pki"
     files[f"{pki}/ca.crt"] = File(seed.pki.ca("ca"))
     files.text("/etc/containerd/config.toml", containerd(PAUSE))
-    files.text("/etc/crictl.yaml", "runtime-endpoint: unix:///run/containerd/containerd.sock\n")
+    files.text("/etc/crictl.yaml", f"runtime-endpoint: {SOCKET}\n")
     files.text("/etc/cni/net.d/10-lab.conflist", json.dumps(cni(seed), indent=1))
     node_user = f"system:node:{name}"
     own, proxy = (f"/etc/kubernetes/{c}.kubeconfig" for c in ("kubelet", "kube-proxy"))
@@ -61,7 +76,7 @@ def render(seed: Seed, files: Files) -> None:
     serving = f"kubelet-serving-{name}"
     pair = seed.pki.pair(serving, "ca", node_user, hosts=(name, address), client=False)
     files.pair(f"{pki}/kubelet", pair)
-    files.text("/etc/kubernetes/kubelet.json", json.dumps(_kubelet(), indent=1))
+    files.text("/etc/kubernetes/kubelet.json", json.dumps(_kubelet(seed), indent=1))
     files.flags(
         seed,
         "kubelet",
@@ -70,6 +85,7 @@ def render(seed: Seed, files: Files) -> None:
             f"--kubeconfig={own}",
             f"--hostname-override={name}",
             f"--node-ip={address}",
+            *runtime_flags(seed),
             f"--node-labels=pawl.dev/pool={seed.machine.pool}",
         ],
     )
@@ -114,7 +130,7 @@ def cni(seed: Seed) -> dict[str, object]:
     }
 
 
-def _kubelet() -> dict[str, object]:
+def _kubelet(seed: Seed) -> dict[str, object]:
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
@@ -126,7 +142,7 @@ def _kubelet() -> dict[str, object]:
         "authorization": {"mode": "Webhook"},
         "tlsCertFile": "/etc/kubernetes/pki/kubelet.crt",
         "tlsPrivateKeyFile": "/etc/kubernetes/pki/kubelet.key",
-        "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
+        **runtime_settings(seed),
         **HERE,
         "resolvConf": "",
         "nodeStatusUpdateFrequency": "5s",
