@@ -114,7 +114,7 @@ def _package(directory: Path, program: str, version: str, binary: Path) -> str:
             write(tree / path, text, 0o755 if path == "DEBIAN/postinst" else 0o644)
         (tree / "usr/bin").mkdir(parents=True, exist_ok=True)
         link(binary, tree / "usr/bin" / program)
-        run(["dpkg-deb", "--root-owner-group", "-Zgzip", "-z1", "--build", work, str(file)])
+        run(["dpkg-deb", "--root-owner-group", "-Znone", "--build", work, str(file)])
     with file.open("rb") as data:
         digest = hashlib.file_digest(data, "sha256").hexdigest()
     place = file.relative_to(directory)
