@@ -216,7 +216,7 @@ async def test_a_file_that_would_take_for_ever_is_named(
     (tmp_path / "drop/deep.conf").write_text("a: " + "[" * 3000 + "]" * 3000)
     reading = await read(connections, tmp_path)
     unread = {u.source.removeprefix(str(tmp_path)): u.why for u in reading.use.unread}
-    assert "aliases make more than" in unread["/bomb.yaml"]
+    assert "aliases expand to more than" in unread["/bomb.yaml"]
     assert "nested" in unread["/drop/deep.conf"]
     assert reading.contents == {}
 

@@ -120,7 +120,7 @@ async def test_a_program_that_may_not_be_read_is_told(
         connections, {"node-1": "worker-1"}, [workload("x", UID)], proc=str(proc)
     )
     assert found == ()
-    assert "1 programs cannot be read" in unread[0].why
+    assert "1 binaries are not readable" in unread[0].why
 
 
 def record(user: str, agent: str, time: str = "2026-11-20T10:00:00.000000Z", **more: object) -> str:

@@ -229,7 +229,7 @@ def test_what_the_hop_breaks_is_found_before_the_first_step(
     assert told("PAWL-S001", "ServiceCIDR", "extra", "ci applied it"), whole
     assert told("PAWL-S001", "velero-server/v1.9"), whole
     assert told("PAWL-S017", "etcd/workloads.scheduling.k8s.io", "default/gang"), whole
-    assert told("PAWL-A001", "external-dns", "Move it to 0.10 before the hop"), whole
+    assert told("PAWL-A001", "external-dns", "add-on to 0.10 before the Kubernetes upgrade"), whole
     assert told("PAWL-W004", "gate"), whole
     # Nothing was begun, and every reason says what to do.
     assert pawl.json("runs") == []

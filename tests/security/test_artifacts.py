@@ -169,7 +169,7 @@ def test_a_script_with_its_own_checksum_is_neither_run_nor_taken(
     with pytest.raises(ArtifactError, match="nothing vouches for it"):
         fetched(tmp_path, LocalDirectory(tmp_path / "mine", known=known()))
     write_sums(tmp_path / "mine")
-    with pytest.raises(ArtifactError, match="no ELF executable"):
+    with pytest.raises(ArtifactError, match="not an ELF executable"):
         fetched(tmp_path, LocalDirectory(tmp_path / "mine"))
     assert not (tmp_path / "ran").exists()
     assert Cache(tmp_path / "cache").entries() == ()

@@ -117,7 +117,7 @@ HEAVY = {
 def test_lint_refuses_what_would_take_for_ever(text: str) -> None:
     linter = Linter(JUDGE)
     linter.data(text.encode(), "x")
-    assert "aliases make more than" in linter.not_read[0].why
+    assert "aliases expand to more than" in linter.not_read[0].why
 
 
 def test_deeply_nested_lists_are_rejected() -> None:
@@ -150,7 +150,7 @@ def test_a_pattern_of_a_kustomization_costs_nothing(pattern: str, tmp_path: Path
     linter = Linter(JUDGE)
     linter.named(str(tmp_path))
     linter.fix()
-    assert "would miss it" in linter.findings[0].note
+    assert "would no longer match it" in linter.findings[0].note
 
 
 @pytest.mark.parametrize("place", ["pipe", "/dev/zero", "a\0b"])

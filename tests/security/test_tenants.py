@@ -121,5 +121,5 @@ def test_a_program_that_is_made_to_be_read_for_ever() -> None:
     assert gobuild.client_go_minor(f"v{'9' * 5000}.0.0") == ""
     reading = gobuild.read()
     next(reading)
-    with pytest.raises(gobuild.NotGo, match="tables are larger"):
+    with pytest.raises(gobuild.NotGo, match="tables exceed the size limit"):
         reading.send(b"\x7fELF\x02\x01" + b"\xff" * 58)

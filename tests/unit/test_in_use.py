@@ -237,9 +237,9 @@ def test_all_hops_are_judged_each_finding_at_its_own() -> None:
 
 def test_the_remedy_says_whether_the_default_is_the_same() -> None:
     (same,) = found(flag("--feature-gates=SidecarContainers=true"))
-    assert "the same already" in same.remedy
+    assert "already the default" in same.remedy
     (other,) = found(flag("--feature-gates=GangScheduling=true"))
-    assert "behaves otherwise" in other.remedy
+    assert "changes the component's behavior" in other.remedy
 
 
 URGENT = Judged(

@@ -93,7 +93,7 @@ def test_what_no_release_spans_moves_after_and_what_none_has_is_asked_of_the_ven
     assert hops(gap, "1.9.0", "1.34", "1.35") == [("unsupported", "2", "after")]
     (last,) = compat.judge(TABLE, "1.21.0", ("1.36", "1.37"))
     assert (last.verdict, last.move_to) == ("unsupported", "")
-    assert "ask the vendor" in last.why
+    assert "contact the vendor" in last.why
 
 
 def test_the_vendors_word_decides_between_unsupported_untested_and_broken() -> None:
@@ -281,7 +281,7 @@ def test_findings_say_what_breaks_and_what_to_do() -> None:
     assert codes(found, "web/helper") == {"PAWL-A008": Severity.INFO}
     assert codes(found, "horizontalpodautoscalers") == {"PAWL-A010": Severity.WARNING}
     (chart,) = [f for f in found.findings if f.code == "PAWL-A005"]
-    assert "leaves out 1.37" in chart.message
+    assert "excludes 1.37" in chart.message
     assert found.exit_code == 2
     moves = [(h.minor, h.move_to, h.when) for h in client(found, "cert-manager").hops]
     assert moves == [("1.36", "1.21", "before"), ("1.37", "", "")]
@@ -293,7 +293,7 @@ def test_a_call_by_a_shared_service_account_is_one_finding() -> None:
     found = taken(facts=msgspec.structs.replace(FACTS, workloads=(*FACTS.workloads, *more)))
     (call,) = [f for f in found.findings if f.code == "PAWL-A007"]
     assert call.subject == "ServiceAccount web/operator"
-    assert "that of Deployment web/operator, Deployment web/xa, Deployment web/xb and 1 more" in (
+    assert "used by Deployment web/operator, Deployment web/xa, Deployment web/xb and 1 more" in (
         call.message
     )
 
@@ -337,8 +337,8 @@ def test_questions_go_to_whoever_can_answer() -> None:
                    *FACTS.workloads[2:3]),
     ))  # fmt: skip
     assert found.questions == (
-        "team-platform: which release of cert-manager 1.9.1 (Deployment cert/cert-manager) goes "
-        "with Kubernetes 1.36?",
+        "team-platform: which release of cert-manager 1.9.1 (Deployment cert/cert-manager) "
+        "supports Kubernetes 1.36?",
         "Deployment web/helper may call the API (get ingresses of extensions): who owns it?",
     )
 

@@ -161,7 +161,7 @@ def test_aggregated_roles_count_also_before_a_controller_has_filled_them() -> No
 def test_a_binding_to_a_missing_role_gives_nothing_and_is_told() -> None:
     access = resolve([], bound("web", "Role", "gone", account("app")))
     assert access.of == {}
-    assert access.dangling == ("RoleBinding web/b names Role gone, which is not there",)
+    assert access.dangling == ("RoleBinding web/b refers to Role gone, which does not exist",)
 
 
 def test_cluster_admin_in_words() -> None:

@@ -35,7 +35,7 @@ def test_binaries_in_an_image_archive(tmp_path: Path) -> None:
     assert (found.client_go, found.main_version) == ("v0.34.1", "v1.2.3")
     script = tmp_path / "script"
     script.write_text("#!/bin/sh\n" * 20)
-    with pytest.raises(ConfigError, match="no ELF"):
+    with pytest.raises(ConfigError, match="not an ELF"):
         gofile.binaries(script)
 
 

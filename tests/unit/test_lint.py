@@ -140,7 +140,7 @@ def test_what_kubectl_refuses_for_its_aliases_is_not_read() -> None:
     """Ten to the ninth nodes, if each alias were a copy."""
     rows = [f"l{i}: &l{i} [{','.join([f'*l{i - 1}'] * 10)}]\n" for i in range(1, 10)]
     linter = linted(CRONJOB + "l0: &l0 [x]\n" + "".join(rows))
-    assert "aliases make more than 400,000 values" in linter.not_read[0].why
+    assert "aliases expand to more than 400,000 values" in linter.not_read[0].why
     assert linted(CRONJOB + "l0: &l0 [x]\n" + "".join(rows[:4])).findings
 
 
@@ -378,8 +378,12 @@ def test_partly_encrypted_sops_file_is_checked_and_noted() -> None:
         (ONE.replace("{}", '"\xff"').encode("latin-1"), 1, "not UTF-8"),
         (CRONJOB.encode() + b"  x: \xe9\n", 5, "not UTF-8"),
         (CRONJOB.encode("utf-16-le"), 1, "UTF-16 without a byte order mark"),
-        (b'{"kind":"Pod","apiVersion":"v1"}\n{"kind":"Pod","apiVersion":', 2, "not JSON"),
-        (b'{\n // "v1" of\n "apiVersion": "batch/v1beta1", "kind": "CronJob"}', 1, "not JSON"),
+        (b'{"kind":"Pod","apiVersion":"v1"}\n{"kind":"Pod","apiVersion":', 2, "not valid JSON"),
+        (
+            b'{\n // "v1" of\n "apiVersion": "batch/v1beta1", "kind": "CronJob"}',
+            1,
+            "not valid JSON",
+        ),
         (b"apiVersion: batch/{{ .v }}\nkind: CronJob\n", 1, "is a template"),
         (b'apiVersion: "{{ .x }}"\nkind: CronJob\n', 1, "is a template"),
         (b'apiVersion: batch/v1\nkind: "{{ .x }}"\n', 1, "is a template"),
@@ -549,9 +553,9 @@ def test_what_lies_beside_a_directory_is_named(tmp_path: Path) -> None:
     linter.named(str(apps))
     assert len(linter.findings) == 1
     assert [(u.path, u.why) for u in linter.not_read] == [
-        (f"{apps}/gone.yaml", "is a link to what is not there"),
-        (f"{apps}/out", "leads to another directory, which was not followed: name it too"),
-        (f"{apps}/pipe.yaml", "is no regular file"),
+        (f"{apps}/gone.yaml", "is a broken symlink"),
+        (f"{apps}/out", "is a symlink to a directory and was not followed; pass it as an argument"),
+        (f"{apps}/pipe.yaml", "is not a regular file"),
     ]
     assert linter.notes == ()
     (apps / "kustomization.yaml").write_text("resources: ['https://example.com/x']\n")
@@ -569,7 +573,7 @@ def test_a_link_in_a_tree_has_nothing_rewritten_outside_of_it(tmp_path: Path) ->
     linter = Linter(Judge(shipped(), "1.37"))
     linter.named(str(tmp_path / "tree"))
     linter.fix()
-    assert "it is a link to a file in another directory" in linter.findings[0].note
+    assert "the file is a symlink to another directory" in linter.findings[0].note
     assert outside.read_text() == CRONJOB
     assert fixed(tmp_path / "tree/x.yaml").findings[0].fixed, "it was named itself"
 
@@ -661,7 +665,7 @@ def test_a_waiver_is_shown_counts_as_warning_and_expires() -> None:
     over = waive.apply(report(linter), waivers, "2027-01-01")
     assert over.exit_code == 2
     assert "expired" in over.notes[0]
-    assert "covers nothing here" in waive.apply(report(linted("")), waivers, "2026-12-31").notes[0]
+    assert "matches no finding" in waive.apply(report(linted("")), waivers, "2026-12-31").notes[0]
     assert waive.decode([{**entry, "path": "./x.yaml"}], "w", RULES)[0].covers(over.findings[0])
     with pytest.raises(ConfigError, match=r"waiver 1.*\n.*waiver 2"):
         waive.decode({"waivers": [{"rule": "x"}, {**entry, "expires": "soon"}]}, "w.yaml", RULES)
@@ -805,7 +809,7 @@ def test_what_is_excluded_is_not_read_and_said(
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(CRONJOB if name == "x.yaml" else "apiVersion: [\n")
     assert command(".", kube_version="1.20", exclude=("test", "*/test/*")) == 0
-    assert "2 files and directories were left out" in capsys.readouterr().out
+    assert "2 files and directories were skipped" in capsys.readouterr().out
     assert command(".", kube_version="1.20") == 3
     assert command("x.yaml", kube_version="1.20", exclude=("x.yaml",)) == 0
 
@@ -821,7 +825,7 @@ def test_a_waiver_may_cover_what_cannot_be_read(
     assert command(".", kube_version="1.37", fail_on="blockers") == 0
     assert "waived by ada until 2999-01-01: encrypted" in capsys.readouterr().out
     for path, day, said in (
-        ("other.yaml", "2999-01-01", "covers nothing here"),
+        ("other.yaml", "2999-01-01", "matches no finding"),
         ("secrets.yaml", "2020-01-01", "expired on 2020-01-01"),
     ):
         Path(".pawl-waivers.yaml").write_text("waivers:\n" + entry % (path, day))

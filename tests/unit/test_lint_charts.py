@@ -87,13 +87,13 @@ def test_a_version_that_the_chart_asks_for_may_be_another_in_the_cluster(tmp_pat
     """helm's own list of versions holds removed ones, and nothing takes them out."""
     asks = '{{- if .Capabilities.APIVersions.Has "batch/v1beta1/CronJob" }}\n'
     (finding,) = linted(chart(tmp_path, cron=asks), helm(tmp_path, RENDERED)).findings
-    assert "helm alone says yes to removed ones" in finding.note
+    assert "offline helm reports removed APIs as available" in finding.note
 
 
 @pytest.mark.parametrize("asks", ["", '{{- if .Capabilities.APIVersions.Has "batch/v1" }}\n'])
 def test_a_version_that_it_does_not_ask_for_is_what_it_says(tmp_path: Path, asks: str) -> None:
     (finding,) = linted(chart(tmp_path, cron=asks), helm(tmp_path, RENDERED)).findings
-    assert "helm alone" not in finding.note
+    assert "offline helm" not in finding.note
 
 
 @pytest.mark.parametrize(
@@ -116,7 +116,7 @@ def test_a_version_that_it_does_not_ask_for_is_what_it_says(tmp_path: Path, asks
             "failed: chart requires kubeVersion: <1.30.0-0 which is incompatible with Kubernetes "
             "v1.37.0",
         ),
-        ("", "no reason"),
+        ("", "no error message"),
     ],
 )
 def test_why_helm_makes_nothing_of_it(tmp_path: Path, said: str, why: str) -> None:
@@ -170,11 +170,13 @@ def test_a_fresh_checkout_is_rendered_at_once(tmp_path: Path) -> None:
     program.write_text(f"#!/bin/sh\necho started >>{tmp_path}/starts\n")
     program.chmod(0o755)
     (unread,) = linted(path, str(program)).not_read
-    assert "not looked at, for they are not in charts/: redis (" in unread.why
+    assert "not checked because they are missing from charts/: redis (" in unread.why
     assert (tmp_path / "starts").read_text() == "started\n"
     program.write_text("#!/bin/sh\necho 'Error: nil pointer evaluating .port' >&2; exit 1\n")
     (unread,) = linted(path, str(program)).not_read
-    assert "helm needs its dependencies, which are not in charts/: redis (" in unread.why
+    assert (
+        "helm needs the chart's dependencies, which are missing from charts/: redis (" in unread.why
+    )
 
 
 def test_the_same_chart_is_rendered_once(tmp_path: Path) -> None:
@@ -264,7 +266,7 @@ def test_a_packed_chart_is_a_chart_and_another_archive_is_not(tmp_path: Path) ->
         assert [u.path for u in linter.not_read] == [f"{place}/broken.tgz"] * (given == place)
     for name in ("data.tgz", "broken.tgz"):
         (unread,) = linted(str(place / name), helm(tmp_path, RENDERED)).not_read
-        assert unread.why == "is no packed chart that can be read"
+        assert unread.why == "is not a readable packaged chart"
 
 
 def test_what_kustomize_writes_is_read_from_the_pipe() -> None:
@@ -318,7 +320,7 @@ def test_a_template_that_the_charts_own_values_leave_out_is_judged_too(tmp_path:
     ]
     ingress = linter.findings[1]
     assert ingress.line == 2
-    assert "own values leave this template out" in ingress.note
+    assert "default values disable this template" in ingress.note
     assert "only the apiVersion" not in ingress.message, "its fields were never seen"
     assert not linter.not_read
 

@@ -39,7 +39,7 @@ def test_what_was_not_compared_is_left_to_a_person() -> None:
                      "apiextensions.k8s.io/v1", {"spec": {}})  # fmt: skip
     assert finding
     assert not finding.fixable
-    assert "compare the fields" in finding.message or "asks for more" in finding.message
+    assert "compare the fields" in finding.message or "additional requirements" in finding.message
 
 
 JOB = """\
@@ -89,7 +89,9 @@ def test_an_object_that_is_selected_by_version_stays(
     """kustomize says nothing of a target that matches no object: its patch would be lost."""
     text = (FLUX if where == "f.yaml" else TARGET) % target
     said = fixed(tmp_path, {"base/job.yaml": JOB, where: text}, "base")
-    assert "names it by batch/v1beta1, and would miss it" in said["base/job.yaml"]
+    assert (
+        "selects the object as batch/v1beta1 and would no longer match it" in said["base/job.yaml"]
+    )
     assert Path(where).name in said["base/job.yaml"]
     assert (tmp_path / "base/job.yaml").read_text() == JOB
 
@@ -120,7 +122,7 @@ def test_neither_changes_where_only_one_could(tmp_path: Path) -> None:
     (one,) = fixed(tmp_path / "a", files, "base").values()
     assert "prod/patch.yaml" in one
     (other,) = fixed(tmp_path / "b", files, "prod").values()
-    assert "the object that it patches stays" in other
+    assert "the object that this patch applies to is not being changed" in other
     stuck = files | {"base/job.yaml": JOB.replace("batch", "!!str batch")}
     assert "fixed" not in fixed(tmp_path / "c", stuck).values()
 
@@ -146,7 +148,7 @@ def test_a_replacement_holds_its_object(tmp_path: Path) -> None:
         "  targets: [{select: {kind: CronJob, version: v1beta1}, fieldPaths: [a]}]\n"
     )
     said = fixed(tmp_path, {"job.yaml": JOB, "kustomization.yaml": text})
-    assert "kustomization.yaml:3 names it" in said["job.yaml"]
+    assert "kustomization.yaml:3 selects the object" in said["job.yaml"]
 
 
 def test_a_variable_holds_its_object(tmp_path: Path) -> None:
@@ -154,7 +156,7 @@ def test_a_variable_holds_its_object(tmp_path: Path) -> None:
     variable = "vars:\n- name: X\n  objref: {apiVersion: batch/v1beta1, kind: CronJob, name: %s}\n"
     one, other = tmp_path / "a", tmp_path / "b"
     said = fixed(one, {"job.yaml": JOB, "kustomization.yaml": variable % "nightly"})
-    assert "kustomization.yaml:3 names it" in said["job.yaml"]
+    assert "kustomization.yaml:3 selects the object" in said["job.yaml"]
     assert fixed(other, {"job.yaml": JOB, "kustomization.yaml": variable % "weekly"}) == {
         "job.yaml": "fixed"
     }
@@ -163,7 +165,7 @@ def test_a_variable_holds_its_object(tmp_path: Path) -> None:
 def test_an_inline_patch_holds_its_object(tmp_path: Path) -> None:
     inline = "patches:\n- patch: |-\n    " + PATCH.replace("\n", "\n    ")
     said = fixed(tmp_path, {"job.yaml": JOB, "kustomization.yaml": inline})
-    assert "kustomization.yaml:2 names it" in said["job.yaml"]
+    assert "kustomization.yaml:2 selects the object" in said["job.yaml"]
     assert said["kustomization.yaml"] != "fixed"
 
 
@@ -227,7 +229,7 @@ def test_where_versions_differ_what_may_be_patched_stays(
     if "p.yaml" in text:
         files["p.yaml"] = BUDGET.replace("{app: web}", "{$patch: delete}")
     said = fixed(tmp_path, files)
-    assert ("may patch it" in said["budget.yaml"]) is stays
+    assert ("may patch the object" in said["budget.yaml"]) is stays
     assert ("fixed" in said.values()) is not stays
 
 
@@ -235,5 +237,5 @@ def test_common_labels_hold_what_they_would_reach_only_in_its_new_group(tmp_path
     policy = "apiVersion: extensions/v1beta1\nkind: NetworkPolicy\nmetadata: {name: a}\n"
     files = {"a.yaml": policy, "job.yaml": JOB, "kustomization.yaml": "commonLabels: {a: b}\n"}
     said = fixed(tmp_path, files)
-    assert "would take it as networking.k8s.io/v1" in said["a.yaml"]
+    assert "but would as networking.k8s.io/v1" in said["a.yaml"]
     assert said["job.yaml"] == "fixed"

@@ -421,9 +421,9 @@ def test_an_addon_that_breaks_at_a_hop_refuses_with_the_release_to_move_to(tmp_p
         planned(with_rows(tmp_path, runs("example/thing:1.4.0")))
     (reason,) = caught.value.reasons
     assert reason == (
-        "PAWL-A001 Deployment apps/thing: hop 1.36 to 1.37: thing 1 does not work there; it goes "
-        "with 1.30 to 1.36; 2 goes with 1.35 to 1.37 (its notes, 2026-11-01). Move it to 2 before "
-        "the hop 1.36 to 1.37. To accept the risk instead, run "
+        "PAWL-A001 Deployment apps/thing: hop 1.36 to 1.37: thing 1 works only with 1.30 to 1.36; "
+        "2 is compatible with 1.35 to 1.37 (its notes, 2026-11-01). Upgrade the add-on to 2 before "
+        "the Kubernetes upgrade from 1.36 to 1.37. To accept the risk instead, run "
         "`pawl waive PAWL-A001 'Deployment apps/thing' --reason TEXT`."
     )
     assert refusal_code(caught.value) == 2
@@ -455,7 +455,9 @@ def test_each_hop_of_a_chain_has_the_verdict_of_its_own(tmp_path: Path) -> None:
     unknown.state = session.state
     (asked,) = found(unknown).evidence.inventory
     assert (asked.code, asked.severity, asked.minor) == ("PAWL-A003", "info", "1.36")
-    assert asked.remedy == "Move it to 2 before the hop 1.35 to 1.36."
+    assert (
+        asked.remedy == "Upgrade the add-on to 2 before the Kubernetes upgrade from 1.35 to 1.36."
+    )
 
 
 def test_what_breaks_can_be_waived_by_name_and_is_in_the_plan_and_its_digest(

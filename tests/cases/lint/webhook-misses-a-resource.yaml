@@ -1,6 +1,6 @@
 # Each resource counts by itself, and a star stands for what is served. The last four miss nothing.
 # exit: 1
-# says: silently not called for them
+# says: silently stops calling it for these resources
 # expect: 18 warning webhook-rule-gone ValidatingWebhookConfiguration beside
 # expect: 26 warning webhook-rule-gone ValidatingWebhookConfiguration in-one
 # expect: 34 warning webhook-rule-gone ValidatingWebhookConfiguration any-version

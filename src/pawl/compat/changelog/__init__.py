@@ -1,6 +1,6 @@
-"""`pawl changelog`, the pure part.
+"""The logic of `pawl changelog`, without I/O.
 
-CHANGELOG text ──parse──> items ──judge (facts of this cluster)──> checklist ──render──> page
-                                                                     │
-                                   acknowledgements ──findings──> what blocks the plan
+CHANGELOG text ──parse──> notes ──evaluate (cluster facts)──> checklist ──render──> report
+                                                                  │
+                                acknowledgements ──findings──> plan blockers
 """

@@ -19,7 +19,7 @@ _REVIEWED = {
     **dict.fromkeys((131845, 136399, 136483), MONITORING),
     **dict.fromkeys((128971, 139837), HARDENING),
 }
-"""Pull request -> audience, for the shipped notes from 1.32 on."""
+"""The audience of each reviewed note from Kubernetes 1.32 onward, by pull request number."""
 
 _FOR_DEVELOPERS = re.compile(
     r"\W*(?:client-go|k8s\.io/[\w./-]+)`?:"

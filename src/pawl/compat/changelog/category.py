@@ -1,8 +1,8 @@
-"""What kind of note it is, by its heading and its words.
+"""Classify a release note by its heading and text.
 
-Most removals stand under "Other (Cleanup or Flake)", and much that breaks a cluster under "Bug or
-Regression", "Feature" or "API Change": both are found by their words, in every section. What the
-words find in the notes of 1.16 to 1.37 was read by a person: see docs/changelog.md for the figures.
+Most removals are listed under "Other (Cleanup or Flake)", and many breaking changes under "Bug or
+Regression", "Feature" or "API Change". Both are therefore detected by keyword in every section. The
+matches for Kubernetes 1.16 to 1.37 were reviewed manually; docs/changelog.md has the results.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _ANNOUNCED = re.compile(
     r"|remove|drop|delete)\b|\bwill no longer be served\b|\bfor removal\b",
     re.I,
 )
-"""Words of a removal that is still to come."""
+"""Matches phrases that announce a future removal."""
 _MATTERS = re.compile(
     r"\bflags?\b|`?--[a-z]|feature[ -]?gates?|\bAPIs?\b|/v\d|v\d(?:alpha|beta)\d|metrics?\b"
     r"|support\b|environment variable|\b[a-z]+_[a-z]+_\w+"
@@ -46,10 +46,10 @@ _WENT = re.compile(r"\b(?:removed?|removal|dropped|locked to)\b", re.I)
 _NAMED = re.compile(
     r"\bflags?\b|feature gate|/v\d|\bAPI\b|plugin|provider|\bmetrics?\b|\b[A-Za-z]+_[a-z]+_\w+"
 )
-"""What a note of a bug must name to be a removal; `a_b_c` is the name of a metric."""
+"""A bug fix note counts as a removal only if it matches this. `a_b_c` matches metric names."""
 
 _REST = r"(?:[^.;]|\.(?=\S))*"
-"""The rest of a sentence: a full stop inside "1.35" or "spec.name" does not end it."""
+"""Matches the rest of a sentence. A period inside "1.35" or "spec.name" does not end it."""
 _PAST = re.compile(
     r"\b(?:bug|regression|issue|problem|race|panic|case|error)\w*\b[^.;]{0,40}?"
     rf"\b(?:where|when|in which|that|which|causing|caused)\b{_REST}"
@@ -59,7 +59,7 @@ _PAST = re.compile(
     r"|\b(?:when|if) (?:\w+ ){1,4}(?:is|are) (?:rejected|refused|forbidden)",
     re.I,
 )
-"""What was wrong before, which a note of a bug tells too."""
+"""Matches the part of a bug fix note that describes the old, incorrect behavior."""
 
 _HARD = re.compile(
     r"\bbreaking\b|\b(?:may|might|can|could|will|would) (?:\w+ )?break\b"
@@ -68,7 +68,7 @@ _HARD = re.compile(
     r"|\b(?:before|prior to|when) (?:upgrading|updating|the upgrade|you upgrade)\b",
     re.I,
 )
-"""Words of a change that says itself that it breaks something, or what must be done for it."""
+"""Matches notes that explicitly describe a breaking change or a required action."""
 _BREAKS = re.compile(
     r"\b(?:backwards?[- ])?incompatible (?:with|change)|\bbackwards?[- ]incompatib"
     r"|\bnot (?:backwards? )?compatible with (?:the )?(?:previous|older|earlier|existing)"
@@ -95,18 +95,20 @@ _BREAKS = re.compile(
     r"|\b(?:renam\w+|remov\w+|hid\w*)\b[^.]{0,60}\b(?:metrics?|conditions?|labels?)\b",
     re.I,
 )
-"""Words of a change that something may not survive: a demand, a refusal, another default."""
+"""Matches possibly breaking changes: new requirements, stricter validation or new defaults."""
 
 
 def is_prose(heading: str) -> bool:
-    """Whether the text below a heading counts although it is no list."""
+    """Return whether paragraphs under this heading count as notes, in addition to list items."""
     return bool(_SECURITY.search(heading) or _URGENT.search(heading))
 
 
 def category(section: str, heads: str, text: str) -> Category | None:
-    """Return the category of a note; None if an upgrade need not know it.
+    """Return the category of a release note, or None if the note is irrelevant to upgrades.
 
-    `section` is the heading above the note, `heads` are all headings above it.
+    Args:
+        section: The heading directly above the note.
+        heads: All enclosing headings.
     """
     if not text or _NOTHING.match(text):
         return None
@@ -118,16 +120,16 @@ def category(section: str, heads: str, text: str) -> Category | None:
         return "security"
     if section.startswith("Documentation"):
         return None
-    now = _PAST.sub(" ", _ANNOUNCED.sub(" ", text))
-    if _HARD.search(now):
+    current_behavior = _PAST.sub(" ", _ANNOUNCED.sub(" ", text))
+    if _HARD.search(current_behavior):
         return "breaking"
     return _removal(section, text) or (
-        "breaking" if _BREAKS.search(now) else _deprecation(section, text)
+        "breaking" if _BREAKS.search(current_behavior) else _deprecation(section, text)
     )
 
 
 def _removal(section: str, text: str) -> Category | None:
-    if _BUG.search(section):  # "no longer crashes" is no removal
+    if _BUG.search(section):  # "no longer crashes" is not a removal
         return "removal" if _WENT.search(text) and _NAMED.search(text) else None
     gone = _REMOVAL.search(_ANNOUNCED.sub(" ", text))
     matters = _DEPRECATION.search(section) or _MATTERS.search(text)

@@ -1,9 +1,9 @@
-"""Urgent and breaking notes that facts alone decide: read by a person once, written as a rule.
+"""Handwritten rules that decide whether specific urgent or breaking release notes apply.
 
-The general judge never rules such a note out by what it does not find, because a note's words
-may say more than its flags do. Here each note was read, and the function next to its pull request
-says which facts make it apply. Facts that were not read decide nothing: the note then goes the
-general way, and needs a person.
+The generic evaluation never dismisses such a note for lack of evidence, because the note may affect
+more than the flags that it mentions. Each rule here is based on a manual review of one note and is
+registered under its pull request number. If the required facts are unavailable, a rule returns
+None, and the note falls back to the generic evaluation and requires manual review.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from pawl.model.release_notes import Item, Verdict
 Decision = tuple[Verdict, tuple[str, ...]]
 Rule = Callable[[Facts], Decision | None]
 RULES: dict[int, Rule] = {}
-"""Pull request -> its rule."""
+"""The rule for each release note, by pull request number."""
 
 _ENFORCED = {
     **dict.fromkeys((122082, 130161, 133779), "PAWL-U003"),
     **dict.fromkeys((134298, 134744), "PAWL-U009"),
 }
-"""Pull request -> the preflight check that detects the same problem and names its location."""
+"""The preflight check that detects and locates the same problem, by pull request number."""
 
 TRUSTED = (
     "Group system:masters",
@@ -33,10 +33,11 @@ TRUSTED = (
     "User kube-apiserver",
     "User system:kube-apiserver",
 )
-"""Who may read everything of a kubelet anyway: administrators, and the API servers themselves."""
+"""RBAC subjects that already have full kubelet access: administrators and the API servers."""
 
 
 def decide(item: Item, facts: Facts) -> Decision | None:
+    """Return the verdict of the rule for this release note, or None if no rule can decide."""
     for pr in item.prs:
         if rule := RULES.get(pr):
             return rule(facts)
@@ -44,15 +45,18 @@ def decide(item: Item, facts: Facts) -> Decision | None:
 
 
 def enforcing_check(item: Item, facts: Facts) -> str | None:
-    """Return the code of the preflight check that reports what this note is about, if any.
+    """Return the code of the preflight check that detects the problem in this note, if any.
 
-    These checks need the configuration of every host, so none is named if some of it is unread.
+    These checks need the configuration of every host, so the result is None if any of it could not
+    be read.
     """
     codes = (_ENFORCED[pr] for pr in item.prs if pr in _ENFORCED)
     return next(codes, None) if facts.files_read else None
 
 
 def rule(*prs: int) -> Callable[[Rule], Rule]:
+    """Return a decorator that registers a rule for the notes of the given pull requests."""
+
     def register(function: Rule) -> Rule:
         RULES.update(dict.fromkeys(prs, function))
         return function
@@ -70,17 +74,17 @@ def _kubelets(facts: Facts) -> Iterator[HostUse]:
 
 @rule(139956)
 def selinux_mount(facts: Facts) -> Decision | None:
-    """1.37, SELinuxMount: "clusters without SELinux enabled can ignore this"."""
+    """Evaluate the 1.37 SELinuxMount note, which clusters without SELinux can ignore."""
     kubelets = list(_kubelets(facts))
     if not facts.files_read or not kubelets or any(not u.selinux for u in kubelets):
         return None
-    on = [f"SELinux is {u.selinux} on {u.host}" for u in kubelets if u.selinux != "disabled"]
-    return _verdict(on, f"SELinux is disabled on all {len(kubelets)} hosts with a kubelet")
+    evidence = [f"SELinux is {u.selinux} on {u.host}" for u in kubelets if u.selinux != "disabled"]
+    return _verdict(evidence, f"SELinux is disabled on all {len(kubelets)} hosts with a kubelet")
 
 
 @rule(143214, 143215)
 def subordinate_ids(facts: Facts) -> Decision | None:
-    """1.35.11 and 1.36.7: the kubelet does not start if its ID range reaches 2^32-1.
+    """Evaluate the 1.35.11 and 1.36.7 note: the kubelet fails if its ID range reaches 2^32-1.
 
     The note's other case, a pod that was assigned that ID, is resolved by draining the node.
     """
@@ -96,16 +100,16 @@ def subordinate_ids(facts: Facts) -> Decision | None:
 
 
 def _off_by_default(api: str) -> Rule:
-    """Return a rule for an API that is only in use if a server is told to serve it."""
+    """Return a rule for an API that is only served if --runtime-config enables it."""
     group, _, version = api.partition("/")
 
-    def judge(facts: Facts) -> Decision | None:
+    def evaluate(facts: Facts) -> Decision | None:
         servers = [u for u in facts.in_use or () if "kube-apiserver" in u.components]
         if not facts.files_read or not servers:
             return None
         words = ("api/all", "api/alpha", api)
         on = [
-            f"kube-apiserver on {u.host} serves it: {place(u.host, f.path, f.line)} says "
+            f"kube-apiserver on {u.host} serves the API: {place(u.host, f.path, f.line)} sets "
             f"--runtime-config={f.value}"
             for u in servers
             for f in u.of("kube-apiserver")
@@ -118,11 +122,11 @@ def _off_by_default(api: str) -> Rule:
         ]
         return _verdict(
             on,
-            f"{group} {version} is off by default, and none of the {len(servers)} API servers is "
-            "told to serve it",
+            f"{group} {version} is disabled by default, and none of the {len(servers)} API servers "
+            "enables it",
         )
 
-    return judge
+    return evaluate
 
 
 RULES[138572] = _off_by_default("scheduling.k8s.io/v1alpha2")
@@ -131,41 +135,52 @@ RULES[134784] = _off_by_default("storagemigration.k8s.io/v1alpha1")
 
 @rule(117119)
 def event_record_qps(facts: Facts) -> Decision | None:
-    """1.37: eventRecordQPS 0 means unlimited from now on; other values keep their meaning."""
+    """Evaluate the 1.37 note that eventRecordQPS 0 now means unlimited.
+
+    Other values keep their meaning.
+    """
     kubelets = list(_kubelets(facts))
     if not facts.files_read or not kubelets:
         return None
     zero = [
-        f"kubelet on {u.host} says 0: {place(u.host, f.path, f.line)}"
+        f"kubelet on {u.host} sets --event-qps to 0: {place(u.host, f.path, f.line)}"
         for u in kubelets
         for f in u.of("kubelet")
         if f.name == "event-qps" and f.value == "0"
     ]
     zero += [
-        f"kubelet on {u.host} says 0: {place(u.host, d.path, s.line)}"
+        f"kubelet on {u.host} sets eventRecordQPS to 0: {place(u.host, d.path, s.line)}"
         for u in kubelets
         for d in u.config("kubelet")
         if (s := d.setting("eventRecordQPS")) and s.value == "0"
     ]
-    return _verdict(zero, f"eventRecordQPS is 0 on none of the {len(kubelets)} kubelets")
+    return _verdict(zero, f"none of the {len(kubelets)} kubelets sets eventRecordQPS to 0")
 
 
 @rule(139837)
 def kubelet_logs(facts: Facts) -> Decision | None:
-    """1.37: kubelets log their configuration; whoever may read `nodes/log` sees it."""
+    """Evaluate the 1.37 note that kubelets log their configuration.
+
+    Anyone with access to `nodes/log` can then read the configuration.
+    """
     if facts.api.log_readers is None:
         return None
-    others = [f"{who} may read nodes/log" for who in facts.api.log_readers if who not in TRUSTED]
+    others = [
+        f"{subject} may read nodes/log"
+        for subject in facts.api.log_readers
+        if subject not in TRUSTED
+    ]
     if not others and (not facts.files_read or not _only_rbac(facts)):
         return None
-    known = ", ".join(w for w in facts.api.log_readers if w in TRUSTED) or "nobody"
+    known = ", ".join(w for w in facts.api.log_readers if w in TRUSTED)
+    allowed = f"{known} and " if known else ""
     return _verdict(
-        others, f"by RBAC only {known} and the control plane's controllers may read nodes/log"
+        others, f"RBAC allows only {allowed}the control plane's controllers to read nodes/log"
     )
 
 
 def _only_rbac(facts: Facts) -> bool:
-    """Whether nothing in use lets another authorizer than RBAC say who may read from a kubelet."""
+    """Return whether RBAC is the only authorizer that can grant users access to the kubelet API."""
     for use in facts.in_use or ():
         for flag in use.of("kube-apiserver"):
             if flag.name == "authorization-config" or (
@@ -174,18 +189,18 @@ def _only_rbac(facts: Facts) -> bool:
                 return False
         modes = [f.value for f in use.of("kubelet") if f.name == "authorization-mode"]
         modes += [s.value for d in use.config("kubelet") if (s := d.setting("authorization.mode"))]
-        if set(modes) - {"Webhook"}:  # a kubelet's Webhook asks the API server
+        if set(modes) - {"Webhook"}:  # in Webhook mode, the kubelet delegates to the API server
             return False
     return True
 
 
 def _flag_gone(component: str, flag: str) -> Rule:
-    def judge(facts: Facts) -> Decision | None:
+    def evaluate(facts: Facts) -> Decision | None:
         if not facts.files_read:
             return None
         return _verdict(facts.flag(flag, {component}), f"no {component} runs with --{flag}")
 
-    return judge
+    return evaluate
 
 
 RULES[122082] = _flag_gone("kubelet", "keep-terminated-pod-volumes")
@@ -194,7 +209,10 @@ RULES[130161] = _flag_gone("kubelet", "cloud-config")
 
 @rule(133779)
 def pause_image_flag(facts: Facts) -> Decision | None:
-    """1.35 removes a kubelet flag. pawl deletes it from kubeadm's file, but from no other."""
+    """Evaluate the removal of the kubelet flag --pod-infra-container-image in 1.35.
+
+    pawl removes the flag from kubeadm's flags file, but not from any other file.
+    """
     if not facts.files_read:
         return None
     name = "pod-infra-container-image"
@@ -210,7 +228,7 @@ def pause_image_flag(facts: Facts) -> Decision | None:
 
 @rule(131837)
 def static_pod_references(facts: Facts) -> Decision | None:
-    """1.34: the kubelet rejects a static pod that references API objects."""
+    """Evaluate the 1.34 note that the kubelet rejects static pods that reference API objects."""
     if not facts.files_read:
         return None
     rejected = [
@@ -228,14 +246,16 @@ RULES[136423] = _flag_gone("kube-controller-manager", "flex-volume-plugin-dir")
 
 
 def _opt_in(gate: str) -> Rule:
-    """Return a rule for a note about a feature that somebody must have switched on."""
+    """Return a rule for a note that only applies if a default-off feature gate is set."""
 
-    def judge(facts: Facts) -> Decision | None:
+    def evaluate(facts: Facts) -> Decision | None:
         if not facts.files_read:
             return None
-        return _verdict(facts.gate(gate), f"nobody sets the gate {gate}, which is off by default")
+        return _verdict(
+            facts.gate(gate), f"no component sets the feature gate {gate}, which is off by default"
+        )
 
-    return judge
+    return evaluate
 
 
 RULES[126108] = _opt_in("RecoverVolumeExpansionFailure")
@@ -244,7 +264,10 @@ RULES[130711] = _opt_in("ReduceDefaultCrashLoopBackOffDecay")
 
 @rule(134298, 134744)
 def cgroup_v1(facts: Facts) -> Decision | None:
-    """1.35: kubelets refuse cgroup v1 unless failCgroupV1 is false (PAWL-U009 judges that)."""
+    """Evaluate the 1.35 note that the kubelet rejects cgroup v1 unless failCgroupV1 is false.
+
+    The preflight check PAWL-U009 inspects the failCgroupV1 setting.
+    """
     state = facts.state
     read = {h.name: h.cgroup_version for h in state.hosts} if state else {}
     kubelets = [u.host for u in _kubelets(facts)]
@@ -256,38 +279,44 @@ def cgroup_v1(facts: Facts) -> Decision | None:
 
 @rule(125163, 124316, 134947)
 def dynamic_resources(facts: Facts) -> Decision | None:
-    """1.31 and 1.36: for drivers of Dynamic Resource Allocation."""
+    """Evaluate the 1.31 and 1.36 notes about Dynamic Resource Allocation drivers."""
     if facts.api.dynamic_resources is None:
         return None
-    there = ["device classes or resource slices are there"] * facts.api.dynamic_resources
-    return _verdict(there, "no device class and no resource slice is there")
+    evidence = ["the cluster has DeviceClasses or ResourceSlices"] * facts.api.dynamic_resources
+    return _verdict(evidence, "the cluster has no DeviceClasses or ResourceSlices")
 
 
 @rule(130401)
 def nftables_kernel_check(facts: Facts) -> Decision | None:
-    """1.33: an empty KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK no longer skips the check."""
+    """Evaluate the 1.33 note about the kube-proxy kernel version check in nftables mode.
+
+    An empty KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK no longer skips the check.
+    """
     if not facts.files_read or (facts.api.proxies is None and facts.unseen(["kube-proxy"])):
         return None
     name = "KUBE_PROXY_NFTABLES_SKIP_KERNEL_VERSION_CHECK"
     empty = [
-        f"{place(u.host, v.path, v.line)} sets {name} to nothing"
+        f"{place(u.host, v.path, v.line)} sets {name} to an empty value"
         for u in facts.everywhere
         for v in u.variables
         if v.name == name and not v.value
     ]
-    return _verdict(empty, f"nobody sets {name} to nothing")
+    return _verdict(empty, f"no component sets {name} to an empty value")
 
 
 def _api_servers(facts: Facts) -> dict[str, dict[str, str]]:
-    """Host -> flag -> value of its API server: all flags where files were read, else those that the
-    state holds."""
+    """Return the flag values of each API server, by host and flag name.
+
+    The flags come from the hosts' configuration files if those were read, and otherwise from the
+    subset stored in the cluster state.
+    """
     if facts.in_use is not None:
-        told = [(u.host, f.flag) for u in facts.in_use for f in u.of("kube-apiserver")]
+        host_flags = [(u.host, f.flag) for u in facts.in_use for f in u.of("kube-apiserver")]
     else:
         hosts = facts.state.hosts if facts.state else ()
-        told = [(h.name, flag) for h in hosts for flag in h.of("kube-apiserver").flags]
+        host_flags = [(h.name, flag) for h in hosts for flag in h.of("kube-apiserver").flags]
     out: dict[str, dict[str, str]] = {}
-    for host, flag in told:
+    for host, flag in host_flags:
         name, _, value = flag.lstrip("-").partition("=")
         out.setdefault(host, {})[name] = value.strip("\"'")
     return out
@@ -295,39 +324,45 @@ def _api_servers(facts: Facts) -> dict[str, dict[str, str]]:
 
 @rule(131411)
 def one_ca_for_clients_and_proxy(facts: Facts) -> Decision | None:
-    """1.35: an API server exits when both CA files hold one certificate and the front proxy's names
-    are not given (pkg/kubeapiserver/options/authentication.go). Two files may hold the same one."""
+    """Evaluate the 1.35 note about using the same CA for clients and for the front proxy.
+
+    The API server exits if both CA files contain the same certificate and
+    --requestheader-allowed-names is not set (pkg/kubeapiserver/options/authentication.go).
+    Different paths do not rule this out, because both files can contain the same certificate.
+    """
     servers = _api_servers(facts)
-    asked = {
+    unrestricted = {
         host: flags
         for host, flags in servers.items()
         if flags.get("requestheader-client-ca-file")
         and not flags.get("requestheader-allowed-names")
     }
-    one = [
-        f"kube-apiserver on {host} takes {flags['client-ca-file']} for clients and for the front "
-        "proxy, without --requestheader-allowed-names: it will not start"
-        for host, flags in asked.items()
+    shared_ca = [
+        f"kube-apiserver on {host} uses {flags['client-ca-file']} for both clients and the front "
+        "proxy without --requestheader-allowed-names, so it will not start"
+        for host, flags in unrestricted.items()
         if flags["requestheader-client-ca-file"] == flags.get("client-ca-file")
     ]
-    if not one and (asked or not facts.files_read):
+    if not shared_ca and (unrestricted or not facts.files_read):
         return None
-    return _verdict(one, "each API server that has a front proxy's CA names who may use it")
+    return _verdict(
+        shared_ca, "every API server with a front proxy CA sets --requestheader-allowed-names"
+    )
 
 
 @rule(136478)
 def audit_logs_are_deleted(facts: Facts) -> Decision | None:
-    """1.36: rotated audit logs go after 366 days or 100 files, where the flags do not say else."""
+    """Evaluate the 1.36 note that audit logs are kept for 366 days or 100 files by default."""
     if not facts.files_read:
         return None
-    kept = [
+    evidence = [
         f"kube-apiserver on {host} writes {flags['audit-log-path']} without "
         + " and ".join(f"--{name}" for name in _LIMITS if name not in flags)
         for host, flags in _api_servers(facts).items()
         if flags.get("audit-log-path", "-") not in ("", "-")
         and any(n not in flags for n in _LIMITS)
     ]
-    return _verdict(kept, "no API server leaves the limits of its audit log files to the default")
+    return _verdict(evidence, "no API server relies on the default audit log retention limits")
 
 
 _LIMITS = ("audit-log-maxage", "audit-log-maxbackup")
@@ -335,7 +370,7 @@ _LIMITS = ("audit-log-maxage", "audit-log-maxbackup")
 
 @rule(132617)
 def token_cache_type(facts: Facts) -> Decision | None:
-    """1.34: a field more in the configuration of credential providers."""
+    """Evaluate the 1.34 note that adds a field to the credential provider configuration."""
     name = "image-credential-provider-config"
     if not facts.files_read or facts.flag(name, {"kubelet"}):
         return None

@@ -1,4 +1,4 @@
-"""What is known about the cluster when a release note is judged."""
+"""The cluster facts that determine whether a release note applies."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pawl.model.facts.cluster import ClusterState
 
 @dataclass(frozen=True)
 class Use:
-    """An object in use, from manifests or the cluster: "policy/v1beta1", its kind, and where."""
+    """One use of an API version and kind, with its location in a manifest or in the cluster."""
 
     api_version: str
     kind: str
@@ -21,13 +21,14 @@ class Use:
 
 @dataclass(frozen=True)
 class ApiFacts:
-    """What only the API knows and few notes ask for. None: not read.
+    """Facts from the Kubernetes API that only a few release notes need. None means unavailable.
 
-    `log_readers` are the subjects whose cluster-wide rights include `nodes/log` ("User ana"), but
-    for the control plane's own controllers,
-    `dynamic_resources` whether any device class or resource slice is there,
-    `proxies` what each DaemonSet of kube-system that runs kube-proxy has in use, as if it were a
-    host: with kubeadm no host has a file of it.
+    Attributes:
+        log_readers: RBAC subjects with cluster-wide access to `nodes/log`, such as "User ana",
+            excluding the control plane's own controllers.
+        dynamic_resources: Whether any DeviceClass or ResourceSlice exists.
+        proxies: The configuration of each kube-proxy DaemonSet in kube-system, represented as a
+            host. In kubeadm clusters, the hosts have no kube-proxy configuration files.
     """
 
     log_readers: tuple[str, ...] | None = None
@@ -37,16 +38,19 @@ class ApiFacts:
 
 NOTHING = ApiFacts()
 PROGRAMS = {"control-plane": "kube-apiserver", "worker": "kubelet"}
-"""Role of a host -> the program that runs there in any case."""
+"""The component that always runs on a host, by host role."""
 
 
 @dataclass(frozen=True)
 class Facts:
-    """What is known about the cluster. `state` None: nothing, so everything needs a person.
+    """The cluster state, API usage and component configuration used to evaluate release notes.
 
-    `uses` None: objects were not looked at; an empty tuple: looked, and none are there.
-    `uses_unread` names files among them that could not be read. `in_use` None: the hosts' files
-    were not read.
+    Attributes:
+        state: The cluster state. If None, notes about the cluster require manual review.
+        uses: The APIs that objects use. None if objects were not inspected, and empty if none were
+            found.
+        in_use: The component configuration on each host, or None if it was not read.
+        uses_unread: The manifest files that could not be read.
     """
 
     state: ClusterState | None = None
@@ -61,21 +65,21 @@ class Facts:
 
     def __post_init__(self) -> None:
         for host in self.state.hosts if self.state else ():
-            for it in host.installed:
-                for flag in it.flags:
+            for installed in host.installed:
+                for flag in installed.flags:
                     name = flag.lstrip("-").partition("=")[0]
-                    self._flags.setdefault(name, []).append((it.component, host.name))
-                for gate, value in gates_of(it.flags).items():
+                    self._flags.setdefault(name, []).append((installed.component, host.name))
+                for gate, value in gates_of(installed.flags).items():
                     word = str(value).lower()
-                    self._note(gate, f"{it.component} on {host.name} sets {gate}={word}")
+                    self._note(gate, f"{installed.component} on {host.name} sets {gate}={word}")
         for use in self.everywhere:
-            for each in use.flags:
-                named = self._flags.setdefault(each.name, [])
-                if (each.component, use.host) not in named:
-                    named.append((each.component, use.host))
-                for gate, value in gates_of([each.flag]).items():
+            for flag_use in use.flags:
+                users = self._flags.setdefault(flag_use.name, [])
+                if (flag_use.component, use.host) not in users:
+                    users.append((flag_use.component, use.host))
+                for gate, value in gates_of([flag_use.flag]).items():
                     word = str(value).lower()
-                    self._note(gate, f"{each.component} on {use.host} sets {gate}={word}")
+                    self._note(gate, f"{flag_use.component} on {use.host} sets {gate}={word}")
             for document in use.documents:
                 for setting in document.settings:
                     head, _, gate = setting.key.rpartition(".")
@@ -84,20 +88,22 @@ class Facts:
                         self._note(gate, f"{document.component} on {use.host} sets {gate}={word}")
 
     def _note(self, gate: str, sentence: str) -> None:
-        said = self._gates.setdefault(gate, [])
-        if sentence not in said:
-            said.append(sentence)
+        messages = self._gates.setdefault(gate, [])
+        if sentence not in messages:
+            messages.append(sentence)
 
     @property
     def everywhere(self) -> tuple[HostUse, ...]:
-        """Return what is in use on hosts and in DaemonSets."""
+        """Return the component configuration of all hosts and kube-proxy DaemonSets."""
         return (*(self.in_use or ()), *(self.api.proxies or ()))
 
     def unseen(self, programs: Iterable[str]) -> list[str]:
-        """Return those of the programs whose settings were not read, whatever `files_read` says.
+        """Return the components whose configuration was not read, regardless of `files_read`.
 
-        One that was found nowhere runs elsewhere. Only kube-proxy need not run at all."""
-        found = {program for use in self.in_use or () for program in use.components}
+        A component that was not found on any host is assumed to run somewhere else. The exception
+        is kube-proxy, which is optional.
+        """
+        found = {component for use in self.in_use or () for component in use.components}
         if self.api.proxies is not None:
             found.add("kube-proxy")
         if any(use.unread for use in self.api.proxies or ()):
@@ -106,32 +112,33 @@ class Facts:
 
     @property
     def files_read(self) -> bool:
-        """Whether everything that hosts have in use was read: flags, and the files that they name.
+        """Whether the flags and configuration files of all Kubernetes components were read.
 
-        On every host that runs Kubernetes, and with something found of the program that belongs
-        there. A node of the cluster that is none of the hosts was read by nobody. The flags in a
-        saved state are those of one file: a unit and a configuration file can hold more.
+        Every node must be one of the inspected hosts, and each host must have the component that
+        its role requires. A saved cluster state is not enough: it has the flags from only one file,
+        and systemd units and configuration files can set more.
         """
         if self.in_use is None or self.state is None or any(u.unread for u in self.in_use):
             return False
         read = {u.host: u.components for u in self.in_use}
         hosts = all(
-            program in read.get(host.name, ())
+            component in read.get(host.name, ())
             for host in self.state.hosts
-            for role, program in PROGRAMS.items()
+            for role, component in PROGRAMS.items()
             if role in host.roles
         )
         return hosts and self.nodes_read and all(n.host in read for n in self.state.nodes)
 
     @property
     def nodes_read(self) -> bool:
-        """Whether the cluster's nodes are known, all of them."""
+        """Whether the complete list of the cluster's nodes is known."""
         state = self.state
         if state is None or not state.nodes:
             return False
         return all(unread.source != "nodes" for unread in state.unread)
 
     def flag(self, name: str, components: set[str]) -> list[str]:
+        """Describe each use of a flag by `components`, or by any component if that is empty."""
         return [
             f"{component} on {host} runs with --{name}"
             for component, host in self._flags.get(name, ())
@@ -139,4 +146,5 @@ class Facts:
         ]
 
     def gate(self, name: str) -> list[str]:
+        """Describe each place where a component sets the feature gate `name`."""
         return self._gates.get(name, [])

@@ -1,8 +1,8 @@
-"""Does a note matter to this cluster? Evidence, or the reason why not, or "a person must look".
+"""Determine whether a release note applies to a cluster, does not apply, or needs review.
 
-"Does not apply" is said only where facts rule it out: the note names flags, gates, APIs or parts
-that are looked for in what was really read, and none is there. Whatever cannot be ruled out needs a
-person; nothing is guessed away.
+A note is dismissed only if the facts rule it out: pawl has searched the cluster's configuration for
+every flag, feature gate, API and component that the note mentions, and found none. All other notes
+without evidence require manual review.
 """
 
 from __future__ import annotations
@@ -27,14 +27,21 @@ _GONE = re.compile(
     r"|(?:\bgates?\b|\bflags?\b|--[a-z][\w-]+`?)[^.]{0,100}\b(?:remov|drop|lock|deprecat|delet)\w*\b",
     re.I,
 )
-"""The note is about a flag or gate going away, and so only about who sets it."""
+"""Matches notes about removing a flag or feature gate, which only affect clusters that set it."""
 _DEFAULT = re.compile(r"\bby default\b|\bdefault-o(?:n|ff)\b|\bflipped\b", re.I)
 _GATE = re.compile(r"(?<!--)\b(?:feature[ -]?)?gates?\b|\bfeature[ -]flags?\b", re.I)
-"""Without the word the name of a gate may mean the feature, which works though nobody sets it."""
+"""Matches an explicit mention of a feature gate.
+
+Without it, a gate name may refer to the feature itself, which can be active even if no component
+sets the gate.
+"""
 
 _KUBEADM = re.compile(r"\W*(?:(?:the|in|removed?) )*\W*kubeadm\b", re.I)
-"""Notes that begin so are about kubeadm. Others that name it may be about what it installs, and
-others install that too (CoreDNS, #92651)."""
+"""Matches notes that start with "kubeadm" and are therefore specific to kubeadm.
+
+A note that mentions kubeadm later may be about software that other installers also deploy (CoreDNS,
+#92651).
+"""
 
 _WINDOWS = re.compile(r"\b(?:windows|winkernel|hcn|hns)\b", re.I)
 _NOT_ONLY_WINDOWS = re.compile(
@@ -53,45 +60,45 @@ _CLIENT_GO = re.compile(
 
 
 MOST = 10
-"""Sentences of evidence: the same flag on each of 500 nodes needs no more."""
+"""The maximum evidence lines per note, so that a flag set on 500 nodes is not listed 500 times."""
 
 
 def judge(item: Item, facts: Facts, knowledge: Knowledge) -> tuple[Verdict, tuple[str, ...]]:
-    """Return whether a note matters to the cluster, and why."""
-    verdict, why = _judged(item, facts, knowledge)
-    more = (f"and {len(why) - MOST} more",) if len(why) > MOST else ()
-    return verdict, (*why[:MOST], *more)
+    """Return whether a release note applies to the cluster, with the supporting evidence."""
+    verdict, evidence = _judged(item, facts, knowledge)
+    more = (f"and {len(evidence) - MOST} more",) if len(evidence) > MOST else ()
+    return verdict, (*evidence[:MOST], *more)
 
 
 def _judged(item: Item, facts: Facts, knowledge: Knowledge) -> tuple[Verdict, tuple[str, ...]]:
     if facts.state is None and facts.uses is None:
-        return "needs a person", ("no facts about the cluster were given",)
+        return "needs a person", ("no information about the cluster was provided",)
     if decided := decide(item, facts):
         return decided
     if why := _not_here(item, facts):
         return "does not apply", (why,)
-    told = named(item.text, knowledge)
-    gone = going(item, told, knowledge)
-    evidence = [e for f in sorted(told.flags) for e in facts.flag(f, set(told.runs))]
-    evidence += [e for g in sorted(told.gates) for e in facts.gate(g)]
+    mentions = named(item.text, knowledge)
+    gone = going(item, mentions, knowledge)
+    evidence = [e for f in sorted(mentions.flags) for e in facts.flag(f, set(mentions.runs))]
+    evidence += [e for g in sorted(mentions.gates) for e in facts.gate(g)]
     evidence += [
         f"{use.where} uses {use.api_version} {use.kind}"
         for use in facts.uses or ()
-        if ((use.api_version, use.kind) in gone if gone else use.api_version in told.apis)
+        if ((use.api_version, use.kind) in gone if gone else use.api_version in mentions.apis)
     ]
     evidence += _runtime(item.text, facts)
     if evidence:
         return "applies", tuple(dict.fromkeys(evidence))
-    if why := _not_certain(item, told, {api for api, _ in gone}, facts, knowledge):
+    if why := _not_certain(item, mentions, {api for api, _ in gone}, facts, knowledge):
         return "needs a person", (why,)
-    reasons = [f"nobody sets --{f}" for f in sorted(told.flags)]
-    reasons += [f"nobody sets the gate {g}" for g in sorted(told.gates)]
+    reasons = [f"no component sets --{f}" for f in sorted(mentions.flags)]
+    reasons += [f"no component sets the feature gate {g}" for g in sorted(mentions.gates)]
     reasons += [f"no manifest has an object of {api}" for api in sorted({api for api, _ in gone})]
     return "does not apply", tuple(reasons)
 
 
 def _not_here(item: Item, facts: Facts) -> str:
-    """Return which part of Kubernetes the note is about that this cluster lacks; "" if none."""
+    """Return a reason if the note is about software that this cluster does not use, else ""."""
     text, state = item.text, facts.state
     if _KUBEADM.match(text) and (why := _without_kubeadm(facts)):
         return why
@@ -102,9 +109,9 @@ def _not_here(item: Item, facts: Facts) -> str:
         and not _NOT_ONLY_WINDOWS.search(text)
         and all(n.os_image and "windows" not in n.os_image.lower() for n in state.nodes)
     ):
-        return f"Windows: none of the {len(state.nodes)} nodes runs it"
+        return f"applies only to Windows, and none of the {len(state.nodes)} nodes runs Windows"
     if _CLIENT_GO.match(text) and item.category not in URGENT:
-        return "a Go library: of concern to who builds programs with it, not to this cluster"
+        return "applies only to developers who use this Go library, not to the cluster"
     return ""
 
 
@@ -122,7 +129,7 @@ def _without_kubeadm(facts: Facts) -> str | None:
 
 
 def _runtime(text: str, facts: Facts) -> list[str]:
-    """Facts of nodes and hosts that a note names: cgroup v1, containerd 1.x, proxy mode."""
+    """Return the nodes that use cgroup v1, containerd 1.x or IPVS, if the note mentions them."""
     state, out = facts.state, []
     if state is None:
         return []
@@ -144,48 +151,53 @@ def _runtime(text: str, facts: Facts) -> list[str]:
 def _not_certain(
     item: Item, told: Named, gone: set[str], facts: Facts, knowledge: Knowledge
 ) -> str:
-    """Why a note of which no evidence was found may apply all the same; "" when it cannot:
-    everything that it names was looked for in what was read."""
+    """Return the reason why a note may apply even though no evidence was found.
+
+    Return "" if everything that the note mentions was checked, so that the note can be dismissed.
+    """
     if item.category in (*URGENT, "security", "breaking"):
-        return "pawl has no rule for this very note: a person has to read it"
+        return "pawl has no rule for this note; review it manually"
     if told.others:
-        return f"it names what no fact tells: {', '.join(told.others[:5])}"
+        return f"the note mentions names that pawl cannot check: {', '.join(told.others[:5])}"
     if not (told.flags or told.gates or told.apis):
-        return "it names no flag, gate or API that could be looked up"
+        return "the note mentions no flag, feature gate or API that pawl can check"
     if told.apis and not gone:
-        return f"the tables do not tell what of {', '.join(sorted(told.apis))} goes"
+        return f"the release data lists no matching removal for {', '.join(sorted(told.apis))}"
     if gone and facts.uses is None:
-        return f"objects were not looked at: {', '.join(sorted(gone))} (--manifests)"
+        return f"objects were not checked for {', '.join(sorted(gone))} (use --manifests)"
     if gone and facts.uses_unread:
         return f"{len(facts.uses_unread)} of the manifests could not be read"
     if (told.flags or told.gates) and not facts.files_read:
-        return "not all that the hosts have in use was read (--config reads it): " + ", ".join(
+        return "the host configuration was not fully read (use --config) to check: " + ", ".join(
             [f"--{f}" for f in sorted(told.flags)] + sorted(told.gates)
         )
     if "kubectl" in told.components or not told.flags <= {row.flag for row in knowledge.flags}:
-        return "it names flags of commands that people type"
+        return "the note mentions flags of command-line tools"
     if unseen := facts.unseen(_takers(told, knowledge)):
         return f"the settings of {', '.join(unseen)} were not read"
     if re.search(r"in-tree|volume plugin|\bmode\b", item.text):
-        return "it is about more than its flags and gates"
+        return "the note covers more than its flags and feature gates"
     if told.gates and not _GATE.search(item.text.replace("--feature-gates", "")):
-        return f"it is about what {', '.join(sorted(told.gates))} does, not only about the gate"
+        return f"the note covers the behavior of {', '.join(sorted(told.gates))}, not only the gate"
     defaults = [g for g in sorted(told.gates) if _default_changes(knowledge.by_gate[g], item)]
     if defaults or _DEFAULT.search(item.text) or not (told.apis or _GONE.search(item.text)):
-        return "it changes a default, not only a flag or gate"
+        return "the note changes a default, not only a flag or feature gate"
     return ""
 
 
 def _takers(told: Named, knowledge: Knowledge) -> set[str]:
-    """Return the programs that may be given the note's flags and gates. A gate that is gone stops
-    each that knew it, whichever the note names."""
+    """Return the components that accept the flags and feature gates in a note.
+
+    A removed gate prevents every component that supported it from starting, including components
+    that the note does not mention.
+    """
     flags = {row.component for row in knowledge.flags if row.flag in told.flags}
-    gates = {program for gate in told.gates for program in knowledge.by_gate[gate].components}
+    gates = {component for gate in told.gates for component in knowledge.by_gate[gate].components}
     return (flags & told.runs or flags) | gates
 
 
 def _default_changes(gate: Gate, item: Item) -> bool:
-    """Whether the note's minor gives the gate another default than the one before."""
+    """Return whether the feature gate's default changes in the note's minor version."""
     major, minor = key(item.version)
     before, now = gate.at((major, minor - 1)), gate.at((major, minor))
     return bool(before and now and before.default != now.default)
@@ -197,19 +209,21 @@ def judged(
     knowledge: Knowledge,
     acknowledgements: Iterable[Acknowledgement] = (),
 ) -> tuple[Judged, ...]:
-    """Every item with its verdict and, where a person has dealt with it, their name."""
+    """Evaluate each release note and attach its acknowledgement, if it has one."""
     acks = {a.item: a for a in acknowledgements}
     out = []
     for item in items:
         verdict, evidence = judge(item, facts, knowledge)
         ack = acks.get(item.id)
-        said = f"{ack.by} on {ack.at}" + (f": {ack.note}" if ack.note else "") if ack else ""
+        acknowledgement = (
+            f"{ack.by} on {ack.at}" + (f": {ack.note}" if ack.note else "") if ack else ""
+        )
         out.append(
             Judged(
                 item=item,
                 verdict=verdict,
                 evidence=evidence,
-                acknowledged=said,
+                acknowledged=acknowledgement,
                 advisory=audience(item) or "",
                 enforced_by=(enforcing_check(item, facts) or "") if verdict == "applies" else "",
             )

@@ -1,7 +1,7 @@
-"""What a release note names: flags, gates, API versions, and what cannot be looked up at all.
+"""Extract the flags, feature gates, API versions and other identifiers from a release note.
 
-A note is ruled out only when everything that it names was looked for, so whatever looks like a
-name and is none of those that facts can answer is kept apart (`others`).
+A note can be dismissed only if everything that it mentions was checked. Identifiers that pawl
+cannot look up are therefore collected separately, in `others`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pawl.model.release_notes import Item
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 
 RUNS = frozenset({*CONTROL_PLANE, *WORKER, "etcd"})
-"""Programs whose flags and configuration facts tell."""
+"""The components whose flags and configuration pawl reads from the hosts."""
 
 _COMPONENT = re.compile(
     r"\b(kube-apiserver|kube-controller-manager|kube-scheduler|kube-proxy|kubelet|kubeadm"
@@ -27,18 +27,22 @@ _WORD = re.compile(r"\b[A-Z][A-Za-z0-9]{3,}\b")
 _VERSION = r"v\d+(?:(?:alpha|beta)\d+)?"
 _API = re.compile(rf"\b((?:[a-z0-9-]+\.)*[a-z0-9-]+/{_VERSION})\b")
 _BARE = re.compile(r"(?<![\w/.-])(v\d+(?:alpha|beta)\d+)\b(?![\w-])")
-"""A version alone, as in "remove all `v1alpha2` objects"."""
+"""Matches an API version without a group, as in "remove all `v1alpha2` objects"."""
 _QUOTED = re.compile(r"`([^`\s]+)`")
 _IDENTIFIER = re.compile(r"\b(?:\w*[a-z0-9][A-Z]\w*|[A-Za-z]\w*_\w+)\b")
-"""A word with a capital or an underscore inside, which ordinary words do not have."""
+"""Matches identifiers, which unlike ordinary words contain a capital letter or an underscore."""
 _PLAIN = re.compile(r"v?\d+(\.\d+)*|true|false|feature-gates|runtime-config|[a-z]+")
-"""Quoted words that name nothing to look for."""
+"""Matches quoted words that are too generic to look up, such as versions and booleans."""
 _GENERAL = ("feature-gates", "runtime-config")
 
 
 @dataclass(frozen=True, slots=True)
 class Named:
-    """`flags` without dashes; `apis` as "group/version", also where only the version is told."""
+    """The components, flags, feature gates, APIs and kinds that a release note mentions.
+
+    `flags` have no leading dashes. `apis` have the form "group/version", even if the note only
+    mentions the version.
+    """
 
     components: frozenset[str]
     flags: frozenset[str]
@@ -53,7 +57,7 @@ class Named:
 
 
 def named(text: str, knowledge: Knowledge) -> Named:
-    """Everything that the text of a note names."""
+    """Return the components, flags, feature gates and APIs mentioned in a release note."""
     words = set(_WORD.findall(text))
     gates = words & knowledge.by_gate.keys()
     apis = frozenset(_API.findall(text))
@@ -61,29 +65,29 @@ def named(text: str, knowledge: Knowledge) -> Named:
     apis |= frozenset(api for found in bare.values() for api in found)
     flags = frozenset(_FLAG.findall(text))
     groups = {api.rpartition("/")[0] for api in apis}
-    ours = {row.kind for row in knowledge.apis if row.group in groups}
-    looked = {*gates, *ours, *groups, *apis, *(v for v, found in bare.items() if found)}
-    said = [m.removeprefix("--").partition("=")[0] for m in _QUOTED.findall(text)]
-    said += [*_IDENTIFIER.findall(text), *(v for v, found in bare.items() if not found)]
+    known_kinds = {row.kind for row in knowledge.apis if row.group in groups}
+    checkable = {*gates, *known_kinds, *groups, *apis, *(v for v, found in bare.items() if found)}
+    identifiers = [m.removeprefix("--").partition("=")[0] for m in _QUOTED.findall(text)]
+    identifiers += [*_IDENTIFIER.findall(text), *(v for v, found in bare.items() if not found)]
     others = dict.fromkeys(
         word
-        for word in said
-        if word not in looked
+        for word in identifiers
+        if word not in checkable
         and word not in flags
         and not _PLAIN.fullmatch(word)
         and not _COMPONENT.fullmatch(word)
     )
-    programs = frozenset(c.lower() for c in _COMPONENT.findall(text))
+    components = frozenset(c.lower() for c in _COMPONENT.findall(text))
     kinds = frozenset(row.kind for row in knowledge.apis if row.kind in words)
-    return Named(programs, flags - {*_GENERAL}, frozenset(gates), apis, kinds, tuple(others))
+    return Named(components, flags - {*_GENERAL}, frozenset(gates), apis, kinds, tuple(others))
 
 
 def _of_bare(
     text: str, apis: frozenset[str], words: set[str], knowledge: Knowledge
 ) -> dict[str, frozenset[str]]:
-    """Map each version that stands alone to the APIs that it can mean.
+    """Map each API version that appears without a group to the APIs that it may refer to.
 
-    Those are of the groups that the note names, else of the kinds that it names.
+    The candidates come from the API groups that the note mentions, or otherwise from its kinds.
     """
     groups = {api.rpartition("/")[0] for api in apis}
     groups |= {g for g in knowledge.built_in_groups if "." in g and g in text}
@@ -97,19 +101,21 @@ def _of_bare(
 
 
 def going(item: Item, told: Named, knowledge: Knowledge) -> frozenset[tuple[str, str]]:
-    """(apiVersion, kind) of the named APIs that the tables know to be deprecated or gone by the
-    note's release. A note of an API that goes mostly names the one that takes its place, too.
-    Where it names a kind alone, it is the version of it that this very minor deprecates or drops.
+    """Return the (apiVersion, kind) of the APIs in a note that are deprecated or removed.
+
+    The status comes from the release data for the note's version, because a note usually mentions
+    the replacement API too. If the note mentions only a kind, the result is the version of that
+    kind that the note's minor version deprecates or removes.
     """
-    at = key(item.version)
+    note_minor = key(item.version)
     return frozenset(
         (row.api_version, row.kind)
         for row in knowledge.apis
         if row.what == "object"
         and (
-            row.api_version in told.apis and any(minor <= at for minor in _ends(row))
+            row.api_version in told.apis and any(minor <= note_minor for minor in _ends(row))
             if told.apis
-            else row.kind in told.kinds and at in _ends(row)
+            else row.kind in told.kinds and note_minor in _ends(row)
         )
     )
 

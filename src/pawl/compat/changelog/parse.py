@@ -1,8 +1,8 @@
-"""CHANGELOG files as items: what is urgent, breaking, removed or deprecated between two releases.
+"""Parse CHANGELOG files into the urgent, breaking, removal and deprecation notes of an upgrade.
 
-A file holds the newest release first, down to the alphas. The notes of `# v1.N.0` are complete
-for the minor, and alphas and betas repeat them, so pre-releases are left out; patch releases
-between the two versions are read too. What a note is, its words tell: `category`.
+A file lists releases from the newest down to the alphas. The `# v1.N.0` section covers the whole
+minor version, and the alpha and beta sections repeat its notes, so pre-releases are skipped. Patch
+releases between the two versions are included. The `category` module classifies each note.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pawl.model.release_notes import Category, Item, identity
 from pawl.model.version import Minor, Version
 
 NEWEST_PATCH = 9999
-"""Stands for the newest patch of a minor, whichever that is."""
+"""A placeholder patch number that means the latest patch release of a minor version."""
 
 _VERSION = re.compile(
     r"^# (?:Kubernetes )?v(\d+\.\d+\.\d+(?:-[\w.]+)?)(?: Release Notes)?\s*$", re.M
@@ -39,30 +39,31 @@ _SKIPPED = re.compile(
 
 
 def releases(text: str) -> Iterator[tuple[Version, str]]:
-    """(version, its notes) of a CHANGELOG file, in the file's order."""
+    """Yield the version and notes of each release in a CHANGELOG file, in file order."""
     starts = list(_VERSION.finditer(text))
     ends = [*(after.start() for after in starts[1:]), len(text)]
-    for here, end in zip(starts, ends, strict=False):  # a file without any has one end too many
+    for here, end in zip(starts, ends, strict=False):  # ends is longer if the file has no releases
         yield Version.parse(here[1]), text[here.end() : end]
 
 
 def between(texts: Iterable[str], since: Version, to: Version) -> tuple[Item, ...]:
-    """Return the items after `since`, up to and with `to`, each once; oldest release first."""
+    """Return the deduplicated notes after `since`, up to and including `to`, oldest first."""
     found: dict[str, Item] = {}
-    every = [release for text in texts for release in releases(text)]
-    sections = [(v, notes) for v, notes in every if not v.pre and since < v <= to]
+    all_releases = [release for text in texts for release in releases(text)]
+    sections = [(v, notes) for v, notes in all_releases if not v.pre and since < v <= to]
     for version, notes in sorted(sections, key=lambda s: s[0]):
         for item in items(version, notes):
-            same = next((k for k, v in found.items() if _same(v, item)), None)
-            if same is None:
+            duplicate = next((k for k, v in found.items() if _same(v, item)), None)
+            if duplicate is None:
                 found[item.id] = item
-            elif item.version != found[same].version:
-                old = found[same]
-                found[same] = msgspec.structs.replace(old, also=(*old.also, item.version))
-    if any(not item.sigs for item in found.values()):  # whole minors are without, their alphas not
-        told = _sigs_by_pr(notes for _, notes in every)
+            elif item.version != found[duplicate].version:
+                old = found[duplicate]
+                found[duplicate] = msgspec.structs.replace(old, also=(*old.also, item.version))
+    # some minor releases list SIGs only in their alphas
+    if any(not item.sigs for item in found.values()):
+        pr_sigs = _sigs_by_pr(notes for _, notes in all_releases)
         found = {
-            key: item if item.sigs else msgspec.structs.replace(item, sigs=_sigs_of(item, told))
+            key: item if item.sigs else msgspec.structs.replace(item, sigs=_sigs_of(item, pr_sigs))
             for key, item in found.items()
         }
     order: dict[Category, int] = {
@@ -75,25 +76,28 @@ def between(texts: Iterable[str], since: Version, to: Version) -> tuple[Item, ..
 
 
 def lacking(text: str, since: Version, to: Version, minor: Minor) -> str:
-    """Return the release whose notes this file should hold and does not ("v1.37.0"); "" if none.
+    """Return a release, such as "v1.37.0", that the upgrade needs but the CHANGELOG lacks, or "".
 
-    `minor` is the file's own. A file older than the release says nothing about it. If the target is
-    only a minor (`NEWEST_PATCH`), any patch will do.
+    This detects a file that is older than the release. If the target's patch number is
+    `NEWEST_PATCH`, no specific patch release is required.
+
+    Args:
+        minor: The minor version that the file covers.
     """
-    there = {version for version, _ in releases(text) if not version.pre}
-    wanted = [Version(minor.major, minor.minor, 0)]
+    present = {version for version, _ in releases(text) if not version.pre}
+    required = [Version(minor.major, minor.minor, 0)]
     if minor == to.minor_line and to.patch != NEWEST_PATCH:
-        wanted.append(to)
-    return next((f"v{w}" for w in wanted if since < w and w not in there), "")
+        required.append(to)
+    return next((f"v{w}" for w in required if since < w and w not in present), "")
 
 
 def _same(a: Item, b: Item) -> bool:
-    """Return whether an item repeats another: same words, or a pull request picked twice."""
+    """Return whether two notes have the same text or come from a cherry-picked pull request."""
     return a.id == b.id or (bool(a.prs) and a.prs == b.prs and a.text[:60] == b.text[:60])
 
 
 def items(version: Version, notes: str) -> Iterator[Item]:
-    """Yield the items of one release that a person should know."""
+    """Yield the notes of one release that are relevant to an upgrade."""
     for section, heads, body in _entries(notes):
         prs = _prs(body)
         text = _SIG.sub("", _CREDIT.sub("", body)).strip()
@@ -120,7 +124,7 @@ def _sigs(body: str) -> tuple[str, ...]:
 
 
 def _sigs_by_pr(every: Iterable[str]) -> dict[int, tuple[str, ...]]:
-    """Pull request -> its SIGs, by any release whose notes name them."""
+    """Map each pull request to its SIGs, using any release whose notes list them."""
     return {
         pr: sigs
         for notes in every
@@ -135,33 +139,33 @@ def _sigs_of(item: Item, told: Mapping[int, tuple[str, ...]]) -> tuple[str, ...]
 
 
 def _entries(notes: str) -> Iterator[tuple[str, str, str]]:
-    """(own heading, all headings above, the whole text) of each top-level list item."""
-    heads: list[tuple[int, str]] = []
+    """Yield (nearest heading, all enclosing headings, text) for each top-level list item."""
+    headings: list[tuple[int, str]] = []
     current: list[str] = []
 
-    def done() -> Iterator[tuple[str, str, str]]:
-        if current and heads and not any(_SKIPPED.match(h) for _, h in heads):
+    def flush() -> Iterator[tuple[str, str, str]]:
+        if current and headings and not any(_SKIPPED.match(h) for _, h in headings):
             body = "\n".join(current).strip()
-            yield heads[-1][1], " / ".join(h for _, h in heads), _ITEM.sub("", body, count=1)
+            yield headings[-1][1], " / ".join(h for _, h in headings), _ITEM.sub("", body, count=1)
         current.clear()
 
     paragraph = False
     for line in notes.splitlines():
         if heading := _HEADING.match(line):
-            yield from done()
+            yield from flush()
             level = len(heading[1])
-            while heads and heads[-1][0] >= level:
-                heads.pop()
-            heads.append((level, heading[2]))
+            while headings and headings[-1][0] >= level:
+                headings.pop()
+            headings.append((level, heading[2]))
             paragraph = is_prose(heading[2])
         elif line.startswith(("- ", "* ", " - ", " * ")):
-            yield from done()
+            yield from flush()
             current.append(line)
         elif (current and _continues(line, current[-1])) or (paragraph and line.strip()):
             current.append(line)
-    yield from done()
+    yield from flush()
 
 
 def _continues(line: str, before: str) -> bool:
-    """Markdown: an item goes on while lines are indented, blank, or wrap the line above."""
+    """Return whether a line continues a Markdown list item: indented, blank or wrapped."""
     return line.startswith((" ", "\t")) or not line.strip() or bool(before.strip())

@@ -1,4 +1,4 @@
-"""The checklist as Markdown and as one self-contained HTML page."""
+"""Render the release note checklist as Markdown or as a self-contained HTML page."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pawl.model.text import markdown as md
 
 _ORDER: tuple[tuple[Verdict, str], ...] = (
     ("applies", "Applies to this cluster"),
-    ("needs a person", "Needs a person"),
+    ("needs a person", "Needs manual review"),
     ("does not apply", "Does not apply"),
 )
 
@@ -33,7 +33,7 @@ def markdown(checklist: Checklist) -> str:
         out += [f"**Not read:** {md(name)}", ""]
     if checklist.manifests_unread:
         out += [_manifests(checklist) + ":", ""]
-        out += [*(f"- {md(said)}" for said in _unread(checklist)), ""]
+        out += [*(f"- {md(message)}" for message in _unread(checklist)), ""]
     for verdict, title in _ORDER:
         chosen = [j for j in checklist.judged if j.verdict == verdict]
         if chosen:
@@ -44,15 +44,17 @@ def markdown(checklist: Checklist) -> str:
 
 def _manifests(checklist: Checklist) -> str:
     return (
-        f"Manifests not read ({len(checklist.manifests_unread)}): no note about objects is ruled "
-        "out, since these may hold what it names"
+        f"Manifests not read ({len(checklist.manifests_unread)}): notes about API objects cannot "
+        "be ruled out, because these files may contain affected objects"
     )
 
 
 def _unread(checklist: Checklist) -> list[str]:
-    """Return a sentence for each reason why manifests were not read."""
-    told = (name.partition(": ") for name in checklist.manifests_unread)
-    return [f"{name}: {why}" for name, why in merge_similar((name, why) for name, _, why in told)]
+    """Return one message for each distinct reason why manifests could not be read."""
+    entries = (name.partition(": ") for name in checklist.manifests_unread)
+    return [
+        f"{name}: {why}" for name, why in merge_similar((name, why) for name, _, why in entries)
+    ]
 
 
 def _entry(j: Judged) -> str:
@@ -101,7 +103,7 @@ def page(checklist: Checklist) -> str:
             )
     unread = "".join(f"<p class=urgent>Not read: {html(u)}</p>" for u in checklist.unread)
     if checklist.manifests_unread:
-        names = "".join(f"<li>{html(said)}</li>" for said in _unread(checklist))
+        names = "".join(f"<li>{html(message)}</li>" for message in _unread(checklist))
         unread += f"<p class=urgent>{_manifests(checklist)}:</p><ul>{names}</ul>"
     title = f"Kubernetes {checklist.source} to {checklist.target}"
     return (

@@ -1,7 +1,7 @@
-"""The urgent notes between two releases out of the shipped table, and how far it reaches.
+"""Look up the urgent notes for an upgrade in the release data, and report gaps in that data.
 
-Patch releases rarely contain urgent notes, so unread notes of a patch release are a smaller gap
-than those of a minor.
+Patch releases rarely contain urgent notes, so a missing patch release is a smaller gap than a
+missing minor release.
 """
 
 from __future__ import annotations
@@ -14,8 +14,12 @@ from pawl.model.version import Version
 
 
 class Shipped(msgspec.Struct, frozen=True, kw_only=True):
-    """`missing` names minors on the way of which nothing is known, `newer` releases after the last
-    one that was read ("1.37.1 to 1.37.2")."""
+    """The urgent release notes for an upgrade, and the releases that the data does not cover.
+
+    Attributes:
+        missing: Minor versions on the upgrade path for which the release data has no notes.
+        newer: Patch releases that are newer than the release data, such as "1.37.1 to 1.37.2".
+    """
 
     items: tuple[Item, ...] = ()
     missing: tuple[str, ...] = ()
@@ -23,7 +27,7 @@ class Shipped(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def urgent(knowledge: Knowledge, since: Version, to: Version) -> Shipped:
-    """Return the urgent notes after `since`, up to and with `to`; none for a downgrade."""
+    """Return the urgent notes after `since`, up to and including `to`; none for a downgrade."""
     if not since < to:
         return Shipped()
     items = tuple(

@@ -1,6 +1,7 @@
-"""What is in use on the hosts: flags, configuration files, variables, each with its file and line.
+"""The flags, configuration files and environment variables that components use on each host.
 
-    texts of files ──units, env, manifests, documents──> HostUse ──checks/in_use──> findings
+    file contents ──units, env, manifests, documents──> HostUse ──checks/in_use──> findings
 
-The reading is `pawl.adapters.hosts.inuse`; here are only the facts and how texts become facts.
+Each setting is recorded with its file and line. This package only parses file contents;
+`pawl.adapters.hosts.inuse` reads the files from the hosts.
 """

@@ -1,4 +1,4 @@
-"""Which line a binary complains of: its words name a flag, a gate, a plugin or a field."""
+"""Locate the flag, feature gate, plugin or field that a component's error message refers to."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ _API = re.compile(r"(?<![\w.-])[a-z0-9.-]+/v[0-9][a-z0-9]*\b")
 
 
 def blame(use: HostUse, component: str, complaint: str) -> str:
-    """ "host:file:line" of what the complaint is about, "" when its words lead nowhere.
+    """Return the "host:file:line" of the setting that an error message refers to, or "".
 
-    A flag that is named comes first; then a flag or a field that holds one of the words that stand
-    in few places (`SidecarContainers`, not `feature`).
+    A flag that the message names explicitly takes precedence. Otherwise, the result is a flag or
+    field that contains a distinctive word from the message (`SidecarContainers`, but not
+    `feature`).
     """
     flags = use.of(component)
     for name in _FLAG.findall(complaint):

@@ -1,6 +1,6 @@
-"""Configuration files as facts, from trees that know their lines.
+"""Convert parsed component configuration files to facts with line numbers.
 
-Which files a component reads is told by its own flags (`FILES`): only those are looked at.
+Only the files that a component's own flags reference (`FILES`) are inspected.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ FILES: dict[str, str] = {
     "image-credential-provider-config": "credential provider",
     "leader-migration-config": "leader migration",
 }
-"""Flags that name a file of component configuration, and what it is for."""
+"""Flags that point to a component configuration file, with the purpose of that file."""
 
 SECRET_FILES: dict[str, str] = {
     "encryption-provider-config": "encryption",
@@ -34,7 +34,7 @@ SECRET_FILES: dict[str, str] = {
     "authorization-webhook-config-file": "exec plugin",
     "audit-webhook-config-file": "exec plugin",
 }
-"""Flags that name a file with secrets: only kinds, versions and provider names leave the host."""
+"""Flags that point to a file with secrets. Only kinds, versions and provider names are read."""
 
 PROVIDERS = ("identity", "aescbc", "aesgcm", "secretbox", "kms")
 _SECRET_KEY = re.compile(r"token|secret|password|header|certificate-authority-data", re.I)
@@ -49,7 +49,7 @@ _API_REFERENCE = re.compile(
 
 
 def files_named(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, bool, str]]:
-    """(component, role, path, secret, flag) of every file that the flags name."""
+    """Yield (component, role, path, has secrets, flag name) for each file named by a flag."""
     seen: set[tuple[str, str, str]] = set()
     for flag in flags:
         role, secret = FILES.get(flag.name, ""), False
@@ -63,7 +63,7 @@ def files_named(flags: Iterable[FlagUse]) -> Iterator[tuple[str, str, str, bool,
 
 
 def document(node: Node, component: str, role: str, path: str) -> Document:
-    """Return a parsed configuration file without values that look like secrets."""
+    """Convert a parsed configuration file to a `Document`, omitting values that may be secrets."""
     settings: list[Setting] = []
     for key, scalar in _flat(node, ""):
         if key not in ("apiVersion", "kind") and not _SECRET_KEY.search(key):
@@ -106,7 +106,10 @@ _HIT = re.compile(
 
 
 def secret_document(hits: str, component: str, role: str, path: str) -> Document:
-    """Return a file with secrets, of which only the lines `NUMBER:MATCH` left the host."""
+    """Build a `Document` for a file with secrets from `NUMBER:MATCH` search results.
+
+    Only these matches leave the host, never the file itself.
+    """
     api = kind = ""
     first = 1
     settings: list[Setting] = []

@@ -18,19 +18,21 @@ _NOTHING = Node(None, 0)
 _PREFIX = "ETCD_"
 _SECRET = re.compile(r"password|secret")
 _TLS_SECTIONS = {"client-transport-security": "--", "peer-transport-security": "--peer-"}
-"""Sections of the configuration file, with the prefix of the equivalent flags
-(server/embed/config.go, `configJSON`)."""
+"""The TLS sections of etcd's configuration file, with the prefix of the equivalent flags.
+
+Source: server/embed/config.go, `configJSON`.
+"""
 
 Environment = Mapping[str, tuple[str, str]]
 """The value of each variable and the file or unit that defines it, by name."""
 
 
 class Launch(msgspec.Struct, frozen=True, kw_only=True):
-    """How etcd is started.
+    """The command line, environment and file system layout that an etcd member starts with.
 
     Attributes:
-        settings: Its flags and `ETCD_*` variables.
-        directory: Its working directory, or "" if unknown.
+        settings: The flags and `ETCD_*` variables.
+        directory: The working directory, or "" if unknown.
         mounts: Host paths by container path, or None if etcd runs directly on the host.
     """
 
@@ -48,7 +50,7 @@ class Launch(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def pod_launch(manifest: Node, path: str) -> Launch:
-    """Return how the static pod manifest at `path` starts etcd."""
+    """Return the etcd launch configuration in the static pod manifest at `path`."""
     containers = (manifest.get("spec", "containers") or _NOTHING).items()
     named = [c for c in containers if c.text("name") == "etcd"]
     candidates = named or [c for c in containers if component_of(_command(c)) == "etcd"]
@@ -72,13 +74,13 @@ def pod_launch(manifest: Node, path: str) -> Launch:
 def unit_launch(
     unit: str, command: Sequence[str], environment: Environment, directory: str
 ) -> Launch:
-    """Return how a systemd unit starts etcd.
+    """Return the etcd launch configuration of a systemd unit.
 
     Args:
         unit: The name of the unit.
-        command: The words of its ExecStart, with variables not yet expanded.
-        environment: Its variables from Environment and EnvironmentFile.
-        directory: Its working directory, or "" if unknown.
+        command: The arguments of ExecStart, with variables not yet expanded.
+        environment: The variables from Environment and EnvironmentFile.
+        directory: The working directory, or "" if unknown.
     """
     words: list[tuple[str, str]] = []
     for word in command:

@@ -1,8 +1,8 @@
-"""The facts: one `HostUse` for each host, every item with the place where a person finds it.
+"""The component configuration of each host (`HostUse`), with the location of every setting.
 
-Values of secrets never come here: of an encryption configuration only its kinds and the names of
-its providers, of a kubeconfig only the version of its exec plugin's API, of variables only those
-that change what a Kubernetes component does (`KUBE_…`).
+These facts never contain secrets. They include only the kinds and provider names of an encryption
+configuration, only the exec plugin API version of a kubeconfig, and only those environment
+variables that change a component's behavior (`KUBE_…`).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ SELinux = Literal["", "disabled", "permissive", "enforcing"]
 
 
 class FlagUse(Fact, frozen=True, kw_only=True):
-    """One flag of a component, as "--a=b". `line` is 0 where the place has no lines (a process)."""
+    """A component flag in the form "--a=b". `line` is 0 if it was read from a running process."""
 
     component: str
     flag: str
@@ -26,7 +26,7 @@ class FlagUse(Fact, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """The bare name: "feature-gates" of "--feature-gates=A=true"."""
+        """The flag name without dashes: "feature-gates" for "--feature-gates=A=true"."""
         return flag_rules.name_of(self.flag).lstrip("-").replace("_", "-")
 
     @property
@@ -35,7 +35,7 @@ class FlagUse(Fact, frozen=True, kw_only=True):
 
 
 class Setting(Fact, frozen=True, kw_only=True):
-    """One scalar of a document: `key` is its path ("featureGates.A", "plugins[0].name")."""
+    """A scalar in a configuration file. `key` is its path: "featureGates.A", "plugins[0].name"."""
 
     key: str
     value: str
@@ -43,8 +43,11 @@ class Setting(Fact, frozen=True, kw_only=True):
 
 
 class Document(Fact, frozen=True, kw_only=True):
-    """A configuration file that a component reads. `role` says what for ("config", "audit policy",
-    "encryption", "admission", "exec plugin" …)."""
+    """A configuration file that a Kubernetes component reads.
+
+    `role` is the file's purpose, such as "config", "audit policy", "encryption", "admission" or
+    "exec plugin".
+    """
 
     component: str
     role: str
@@ -58,7 +61,7 @@ class Document(Fact, frozen=True, kw_only=True):
         return next((s for s in self.settings if s.key == key), None)
 
     def objects(self) -> Iterator[tuple[str, str, int]]:
-        """(apiVersion, kind, line) of the document and of every object inside it."""
+        """Yield the (apiVersion, kind, line) of the document and of every nested object."""
         if self.api_version or self.kind:
             yield self.api_version, self.kind, self.line
         kinds = {s.key.removesuffix(".kind"): s for s in self.settings if s.key.endswith(".kind")}
@@ -69,7 +72,7 @@ class Document(Fact, frozen=True, kw_only=True):
 
 
 class Variable(Fact, frozen=True, kw_only=True):
-    """An environment variable of a component that changes what it does."""
+    """An environment variable that changes the behavior of a Kubernetes component."""
 
     component: str
     name: str
@@ -87,7 +90,10 @@ class ApiReference(Fact, frozen=True, kw_only=True):
 
 
 class HostUse(Fact, frozen=True, kw_only=True):
-    """Everything that is in use on one host. `runtime` is "containerd 2.1.4", "" when not known."""
+    """The flags, configuration files and environment variables of the components on one host.
+
+    `runtime` is the container runtime, such as "containerd 2.1.4", or "" if unknown.
+    """
 
     host: str
     flags: tuple[FlagUse, ...] = ()
@@ -114,5 +120,5 @@ class HostUse(Fact, frozen=True, kw_only=True):
 
 
 def place(host: str, path: str, line: int) -> str:
-    """ "worker-1:/etc/kubernetes/kubelet.env:1", without a line where there is none."""
+    """Format a location as "worker-1:/etc/kubernetes/kubelet.env:1"; line 0 is omitted."""
     return f"{host}:{path}:{line}" if line else f"{host}:{path}"

@@ -1,10 +1,9 @@
-"""What a component has in use that a minor does not know any more: gates, flags, plugins and kinds
-of its configuration.
+"""Find removed feature gates, flags, admission plugins and configuration kinds that are in use.
 
-A component that meets one of these does not start, so the evidence (a line of a file) is proof. The
-same rules judge the files of hosts (`pawl plan`, `pawl scan`) and manifests (`pawl lint`). Sources
-are the tables of `pawl.compat.knowledge`. A field that is gone stops nothing: kubelet and
-kube-proxy log it and go on ("Using lenient decoding as strict decoding failed").
+A component does not start with any of these, so one matching line in a file is conclusive. The same
+rules check host files (`pawl plan`, `pawl scan`) and manifests (`pawl lint`), using the release
+data in `pawl.compat.knowledge`. A removed configuration field is not fatal: the kubelet and
+kube-proxy log it and continue ("Using lenient decoding as strict decoding failed").
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ ONE_RELEASE = "KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE"
 """The API server's escape hatch (apiserver `pkg/server/deleted_kinds.go`)."""
 _SENTENCE = re.compile(r"(?<=\.)\s+(?=[A-Z])")
 _PROMISE = "will be removed"
-"""In the sentence of a flag's note that has come true."""
+"""Marks the sentence in a flag's deprecation notice that is obsolete once the flag is removed."""
 _ANY_GATE = ("AllAlpha", "AllBeta")
 
 
 @dataclass(frozen=True, slots=True)
 class Used:
-    """One component on one host, and the minor that it is to run."""
+    """A component on one host, and the minor version that it will be upgraded to."""
 
     use: HostUse
     component: str
@@ -51,7 +50,7 @@ class Used:
 
 @dataclass(frozen=True, slots=True)
 class GateUse:
-    """A gate that is named on a host. `said` is the place in words: a flag or a field."""
+    """A feature gate setting on a host. `said` is the flag or field that contains the setting."""
 
     name: str
     on: bool
@@ -60,6 +59,7 @@ class GateUse:
 
 
 def gates(use: HostUse, component: str) -> Iterator[GateUse]:
+    """Yield the feature gates that a component sets in its flags and configuration files."""
     for flag in use.of(component):
         for name, on in gates_of([flag.flag]).items():
             yield GateUse(name, on, place(use.host, flag.path, flag.line), "--feature-gates")
@@ -72,54 +72,61 @@ def gates(use: HostUse, component: str) -> Iterator[GateUse]:
 
 
 def feature_gates(used: Used) -> Iterator[Finding]:
-    """Find gates that the target does not know or has locked: it refuses to start."""
-    component, at = used.component, key(used.target)
+    """Report removed or locked feature gates that prevent the target version from starting."""
+    component, target_key = used.component, key(used.target)
     for gate in gates(used.use, component):
         row = used.tables.by_gate.get(gate.name)
         if row is None or gate.name in _ANY_GATE or component not in row.components:
             continue
-        word = f"{gate.name}={str(gate.on).lower()}"
-        if key(row.removed) <= at:
+        setting = f"{gate.name}={str(gate.on).lower()}"
+        if key(row.removed) <= target_key:
             last = row.stages[-1] if row.stages else None
-            same = last is not None and last.default is gate.on
+            is_default = last is not None and last.default is gate.on
             yield finding(
                 "U001",
                 used.subject,
-                f"{gate.said} names {word}; {row.removed} has removed that gate, and "
-                f"{component} {row.removed} does not start while it is named.",
-                "Take it out and restart the component: its default is the same already."
-                if same
-                else "Take it out before the upgrade, and see that nothing depends on it: "
-                "without the gate it behaves otherwise.",
+                f"{gate.said} sets {setting}; this feature gate was removed in {row.removed}, and "
+                f"{component} {row.removed} does not start while it is set.",
+                "Remove the feature gate and restart the component; the value is already the "
+                "default."
+                if is_default
+                else "Remove the feature gate before the upgrade. This changes the component's "
+                "behavior, so check that nothing depends on the current value.",
                 minor=row.removed,
                 where=gate.where,
             )
-        elif key(row.locked) <= at and (stage := row.at(at)) and stage.default is not gate.on:
+        elif (
+            key(row.locked) <= target_key
+            and (stage := row.at(target_key))
+            and stage.default is not gate.on
+        ):
             yield finding(
                 "U002",
                 used.subject,
-                f"{gate.said} says {word}; {row.locked} locks that gate to "
-                f"{str(stage.default).lower()}, and {component} {row.locked} does not start.",
-                "Take it out, and see that the cluster works without it before the upgrade.",
+                f"{gate.said} sets {setting}; {row.locked} locks this feature gate to "
+                f"{str(stage.default).lower()}, so {component} {row.locked} does not start.",
+                "Remove the feature gate, and verify that the cluster works without it before the "
+                "upgrade.",
                 minor=row.locked,
                 where=gate.where,
             )
 
 
 def removed_flags(used: Used) -> Iterator[Finding]:
+    """Report flags that the target version has removed."""
     component = used.component
     for flag in used.use.of(component):
         for row in flags_gone(used.tables, component, [flag.flag], used.target):
             if flag.path == kubeadm_flags.FILE and kubeadm_flags.takes_out(used.target, row.flag):
                 continue
-            told = [s for s in _SENTENCE.split(row.note) if _PROMISE not in s.lower()]
-            note = f" ({' '.join(told).rstrip('.')})" if any(told) else ""
+            sentences = [s for s in _SENTENCE.split(row.note) if _PROMISE not in s.lower()]
+            note = f" ({' '.join(sentences).rstrip('.')})" if any(sentences) else ""
             yield finding(
                 "U003",
                 used.subject,
-                f"runs with --{row.flag}, which {row.removed} has removed{note}: "
-                f"{component} {row.removed} does not start with it.",
-                "Take it out, or move its value to where the new version wants it, and restart "
+                f"runs with --{row.flag}, which was removed in {row.removed}{note}: "
+                f"{component} {row.removed} does not start with this flag.",
+                "Remove the flag, or move its value to the setting that replaces it, and restart "
                 "the component before the upgrade.",
                 minor=row.removed,
                 where=used.place(flag.path, flag.line),
@@ -127,38 +134,39 @@ def removed_flags(used: Used) -> Iterator[Finding]:
 
 
 def admission_plugins(used: Used) -> Iterator[Finding]:
-    """Find admission plugins that do not exist any more: naming them is refused at start."""
+    """Report removed admission plugins, which prevent the API server from starting."""
     if used.component != "kube-apiserver":
         return
     gone = {p.plugin: p for p in used.tables.plugins if key(p.removed) <= key(used.target)}
-    named = [
+    configured = [
         (plugin.strip(), f"--{flag.name}", used.place(flag.path, flag.line))
         for flag in used.use.of(used.component)
         if flag.name in ("enable-admission-plugins", "disable-admission-plugins",
                          "admission-control")
         for plugin in flag.value.split(",")
     ]  # fmt: skip
-    named += [
+    configured += [
         (setting.value, "AdmissionConfiguration", used.place(document.path, setting.line))
         for document in used.use.documents
         if document.role == "admission"
         for setting in document.settings
         if setting.key.startswith("plugins[") and setting.key.endswith("].name")
     ]
-    for plugin, said, where in named:
+    for plugin, source, where in configured:
         if row := gone.get(plugin):
             yield finding(
                 "U004",
                 used.subject,
-                f"{said} names the admission plugin {plugin}, which {row.removed} has removed: "
-                f"kube-apiserver {row.removed} does not start.",
-                "Replace what it did, take it out, and restart the API server.",
+                f"{source} lists the admission plugin {plugin}, which was removed in "
+                f"{row.removed}: kube-apiserver {row.removed} does not start.",
+                "Migrate to a replacement, remove the plugin, and restart the API server.",
                 minor=row.removed,
                 where=where,
             )
 
 
 def configuration(used: Used) -> Iterator[Finding]:
+    """Report configuration files whose API version the target version has removed."""
     rows = {
         (f"{row.group}/{row.version}", row.kind): row
         for row in used.tables.configurations
@@ -175,15 +183,16 @@ def configuration(used: Used) -> Iterator[Finding]:
             yield finding(
                 "U005",
                 subject,
-                f"is {api} {row.kind}, which {row.removed} has removed: "
-                f"{document.component} {row.removed} does not read it.",
-                f"Write it as {best}." if best else "Nothing takes its place: take it out.",
+                f"uses {api} {row.kind}, which was removed in {row.removed}: "
+                f"{document.component} {row.removed} cannot read this file.",
+                f"Convert the file to {best}." if best else "Remove it; there is no replacement.",
                 minor=row.removed,
                 where=used.place(document.path, line),
             )
 
 
 def served_apis(used: Used) -> Iterator[Finding]:
+    """Report API server settings that enable APIs that the target version has removed."""
     if used.component != "kube-apiserver":
         return
     for flag in used.use.of(used.component):
@@ -197,9 +206,10 @@ def served_apis(used: Used) -> Iterator[Finding]:
             yield finding(
                 "U006",
                 used.subject,
-                f"--runtime-config switches {api} on, which {minor} does not have any more: "
-                "whoever uses it gets 404.",
-                "Move its objects and clients to a version that stays, then take it out.",
+                f"--runtime-config enables {api}, which was removed in {minor}: "
+                "clients that use this API get 404 errors.",
+                "Migrate the objects and clients to a supported API version, then remove the entry "
+                "from --runtime-config.",
                 minor=minor,
                 where=used.place(flag.path, flag.line),
             )
@@ -210,19 +220,20 @@ def served_apis(used: Used) -> Iterator[Finding]:
             yield finding(
                 "U007",
                 used.subject,
-                f"{ONE_RELEASE} is set: APIs that the running minor has removed are served "
-                "once more, and the next minor does not have them at all.",
-                "Find who uses them (pawl scan), move them, and take the variable out.",
+                f"{ONE_RELEASE} is set: the API server still serves APIs that were removed in its "
+                "minor version, but the next minor version cannot serve them.",
+                "Run pawl scan to find the clients of these APIs, migrate them, and unset the "
+                "variable.",
                 minor=used.target,
                 where=used.place(variable.path, variable.line),
             )
 
 
 def _last_served(tables: Knowledge, api: str, target: str) -> str:
-    """Return the minor that removed the last version of an API in --runtime-config.
+    """Return the minor version that removed the last resource of a --runtime-config API.
 
-    `api` is "group/version" or "group/version/resource". Return "" if something of it is still
-    served, or if it is a word such as api/all.
+    `api` is "group/version" or "group/version/resource". Return "" if the target still serves any
+    of its resources, or if `api` is a keyword such as api/all.
     """
     parts = api.split("/")
     if len(parts) not in (2, 3) or parts[0] == "api":

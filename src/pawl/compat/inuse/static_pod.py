@@ -1,7 +1,7 @@
-"""A static pod's manifest as facts: what its component is started with, and where its files lie.
+"""Extract a component's flags, environment variables and mounts from its static pod manifest.
 
-The manifest is a file of the node's owner, and says all of it. The running container is never
-looked into: what it is called, and what lies in its file system, is up to whoever runs it.
+pawl relies only on the manifest, which the node's administrator controls. It never inspects the
+running container, whose name and file system are controlled by the user who started it.
 """
 
 from __future__ import annotations
@@ -19,8 +19,10 @@ _NOTHING = Node(None, 0)
 
 
 class Component(msgspec.Struct, frozen=True, kw_only=True):
-    """One component of a static pod. `mounts`: path in the container -> path on the host, "" for a
-    volume that is not the host's."""
+    """A Kubernetes component that runs in a static pod.
+
+    `mounts` maps container paths to host paths, or to "" for volumes that are not hostPath volumes.
+    """
 
     name: str
     flags: tuple[FlagUse, ...]
@@ -29,7 +31,7 @@ class Component(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def components(node: Node, path: str) -> tuple[Component, ...]:
-    """Return the Kubernetes components that the manifest runs, without other containers."""
+    """Return the Kubernetes components in a static pod manifest, ignoring other containers."""
     found: list[Component] = []
     for container in (node.get("spec", "containers") or _NOTHING).items():
         words: list[Token] = [
@@ -73,9 +75,9 @@ def mounts_of(pod: Node, container: Node) -> dict[str, str]:
 
 
 def on_the_host(path: str, mounts: Mapping[str, str]) -> str:
-    """Return the host's path for a path in the component's container.
+    """Translate a path in a component's container to the corresponding path on the host.
 
-    Return "" if it is in the image, or in a volume that is not the host's.
+    Return "" if the path is in the image or in a volume that is not a hostPath volume.
     """
     path = posixpath.normpath(path)
     for mount in sorted(mounts, key=len, reverse=True):

@@ -1,8 +1,8 @@
-"""Flags and variables in systemd's unit files, drop-ins and environment files, with their lines.
+"""Parse flags and variables, with line numbers, from systemd units and environment files.
 
-What systemd does with them (systemd.service(5), systemd.exec(5)): fragments are read in order,
-an empty `ExecStart=` forgets what came before, `$NAME` as a word of its own is split at white
-space, `${NAME}` is not, and of two assignments of a variable the last one counts.
+The parser follows systemd.service(5) and systemd.exec(5): the unit file and its drop-ins are read
+in order, an empty `ExecStart=` resets the command, `$NAME` as a separate argument is split at
+whitespace, `${NAME}` is not, and the last assignment to a variable wins.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ _NAME = re.compile(r"^[A-Za-z_]\w*$")
 _NO_PROGRAM = re.compile(r"^--?\w|/(?:lib|log|run|etc)/[\w-]+$")
 
 Token = tuple[str, int]
-"""A word and the line (from 1) on which it stands."""
+"""A command-line argument and its 1-based line number."""
 
 
 class Unit:
-    """What a unit's fragments say together. Feed them in systemd's order."""
+    """The merged configuration of a systemd unit. Add its files in the order systemd reads them."""
 
     def __init__(self, component: str) -> None:
         self.component = component
@@ -48,7 +48,7 @@ class Unit:
                     self._assign(name, [(v, line) for v in _split(value)], path)
 
     def environment(self, text: str, path: str) -> None:
-        """Read a file that the unit names as EnvironmentFile."""
+        """Read a file that the unit references with EnvironmentFile."""
         for name, words in _assigned(text, _split):
             self._assign(name, words, path)
 
@@ -57,19 +57,25 @@ class Unit:
             self._assigned[name] = (words, path)
 
     def flags(self) -> tuple[FlagUse, ...]:
-        """Return the component's flags in the order of its command line. Raises ValueError where
-        its variables make that longer than any is."""
+        """Return the component's flags in command-line order.
+
+        Raises:
+            ValueError: Variable expansion makes the command line exceed the length limit.
+        """
         found: list[tuple[Token, str]] = []
-        letters = 0
+        length = 0
         for (word, line), path in self._command:
-            named = _VARIABLE.match(word)
-            words, at = (
-                self._assigned.get(named[1], ([], path)) if named else ([(word, line)], path)
+            variable = _VARIABLE.match(word)
+            words, source_path = (
+                self._assigned.get(variable[1], ([], path)) if variable else ([(word, line)], path)
             )
-            letters += sum(len(w) + 1 for w, _ in words)
-            if letters > flag_rules.LONGEST:
-                raise ValueError(f"the command of {self.component} has {letters:,} letters or more")
-            found += [(w, at) for w in words]
+            length += sum(len(w) + 1 for w, _ in words)
+            if length > flag_rules.LONGEST:
+                raise ValueError(
+                    f"the command line of {self.component} is too long "
+                    f"(at least {length:,} characters)"
+                )
+            found += [(w, source_path) for w in words]
         return flags_of(self.component, found)
 
     def variables(self) -> tuple[Variable, ...]:
@@ -87,14 +93,16 @@ class Unit:
 
 
 def tells(name: str) -> bool:
-    """Whether a variable may change what a component does, and holds no secret."""
+    """Return whether a variable may change a component's behavior and is not a secret."""
     return name.startswith("KUBE_") and not re.search(r"TOKEN|SECRET|PASSWORD|KEY|ARGS|OPTS", name)
 
 
 def flags_of(component: str, words: Sequence[tuple[Token, str]]) -> tuple[FlagUse, ...]:
-    """Words of a command line as flags: `--a b` and `-a b` are `--a=b`, others are left out.
+    """Parse command-line arguments into flags, normalizing `--a b` and `-a b` to `--a=b`.
 
-    What stands before the component's own name belongs to a shell or a wrapper."""
+    Positional arguments are ignored. So is everything before the component's name, which belongs to
+    a shell or a wrapper.
+    """
     out: list[FlagUse] = []
     words = [((w, line), path) for (word, line), path in words for w in _script(word)]
     names = [i for i, ((word, _), _) in enumerate(words) if component_of([word]) == component]
@@ -113,24 +121,25 @@ def flags_of(component: str, words: Sequence[tuple[Token, str]]) -> tuple[FlagUs
 
 
 def _script(word: str) -> list[str]:
-    """Return the words of a script given to `sh -c`; any other word unchanged."""
+    """Split a `sh -c` script into arguments, and return any other argument unchanged."""
     return word.split() if re.search(r"\s--?[a-z]", word) else [word]
 
 
 def component_of(words: Sequence[str]) -> str:
-    """Return the component that a command line starts, even behind a shell or a wrapper.
+    """Return the component that a command line starts, even through a shell or a wrapper.
 
-    Flags and directories that are called like one start none: CSI drivers and others are told
-    `--kubelet-dir=/var/lib/kubelet`."""
-    for each in (w for word in words for w in _script(word)):
-        name = each.lstrip("@-:+!").rsplit("/", 1)[-1]
-        if name in COMPONENTS and not _NO_PROGRAM.search(each):
+    Flags and directories that are named after a component do not count. For example, CSI drivers
+    run with `--kubelet-dir=/var/lib/kubelet`.
+    """
+    for argument in (w for word in words for w in _script(word)):
+        name = argument.lstrip("@-:+!").rsplit("/", 1)[-1]
+        if name in COMPONENTS and not _NO_PROGRAM.search(argument):
             return name
     return ""
 
 
 def _assigned(text: str, split: Callable[[str], list[str]]) -> Iterator[tuple[str, list[Token]]]:
-    """Yield each name and the words of its value, and ("[Service]", []) for a section."""
+    """Yield (name, value tokens) for each assignment, and ("[Service]", []) for a section."""
     name, words = "", list[Token]()
     for number, line, continues in _lines(text):
         if not name:
@@ -150,14 +159,14 @@ def _assigned(text: str, split: Callable[[str], list[str]]) -> Iterator[tuple[st
 
 
 def _lines(text: str) -> Iterator[tuple[int, str, bool]]:
-    """Yield (number, text, whether the next line belongs to it) without comments."""
-    inside = False
+    """Yield (line number, text, whether it continues on the next line), skipping comments."""
+    continues = False
     for number, raw in enumerate(text.splitlines(), 1):
         line = raw.strip()
-        if (not line and not inside) or line.startswith(("#", ";")):
+        if (not line and not continues) or line.startswith(("#", ";")):
             continue  # a comment between continued lines is skipped, as systemd does
-        inside = line.endswith("\\")
-        yield number, line.removesuffix("\\").strip(), inside
+        continues = line.endswith("\\")
+        yield number, line.removesuffix("\\").strip(), continues
 
 
 def _words(text: str) -> list[str]:
@@ -173,7 +182,7 @@ def _split(value: str) -> list[str]:
 
 
 def merged(files: Sequence[FlagUse], running: Mapping[int, Sequence[FlagUse]]) -> list[FlagUse]:
-    """Return the flags from files, and those of running processes (by pid) not found there."""
+    """Combine the flags from files with additional flags of running processes, keyed by PID."""
     known = {(f.component, f.flag) for f in files}
     found = list(files)
     for pid, flags in running.items():

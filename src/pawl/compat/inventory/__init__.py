@@ -1,5 +1,6 @@
-"""What depends on the Kubernetes API: who may call it, what runs there, and whether it goes along.
+"""The inventory of Kubernetes API clients and add-ons, and their compatibility with an upgrade.
 
-`facts` is what was read, `assemble` turns it into the list, `compat` judges each hop, `judge` says
-what a person must know, `render` writes it down. docs/inventory.md describes the whole.
+`facts` defines the data read from the cluster, `assemble` builds the client list, `compat` checks
+add-ons against each minor-version upgrade, `judge` produces findings, and `render` formats the
+report. See docs/inventory.md.
 """

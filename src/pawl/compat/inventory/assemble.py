@@ -1,4 +1,4 @@
-"""From facts to the list: who is a client of the API, whose it is, and what it brings along."""
+"""Build the list of API clients, with their owners, versions and CRDs, from cluster facts."""
 
 from __future__ import annotations
 
@@ -21,15 +21,18 @@ NO_BINARY = Binary(workload="", path="", go="")
 def clients(
     facts: InventoryFacts, ownership: Ownership, addons: Sequence[compat.Addon], path: Sequence[str]
 ) -> tuple[Client, ...]:
-    """Every workload whose service account has a grant of its own or was seen calling, and every
-    known add-on. A grant to all service accounts alone lists nobody: it says nothing of one."""
+    """Return the workloads that are API clients or known add-ons.
+
+    A workload is a client if its service account has RBAC permissions or appears in an audit log.
+    Permissions that are granted to all service accounts do not count.
+    """
     known = _Known(facts, ownership, addons, path)
     found = [client for w in facts.workloads if (client := known.client(w))]
     return tuple(sorted(found, key=lambda c: (c.namespace, c.kind, c.name)))
 
 
 class _Known:
-    """All that is known of the cluster, by what a workload is asked for."""
+    """Cluster facts, indexed for lookups by workload."""
 
     def __init__(
         self,
@@ -47,9 +50,9 @@ class _Known:
         self._tokens = {(a.namespace, a.name): a.token for a in facts.accounts}
 
     def client(self, workload: WorkloadFact) -> Client | None:
-        """Return the workload as a client of the API; None if nothing says that it is one."""
+        """Describe a workload as an API client, or return None if it does not appear to be one."""
         account = (workload.namespace, workload.service_account)
-        called, access = self._calls.get(account, ()), self._access
+        calls, access = self._calls.get(account, ()), self._access
         parsed = [images.parse(c.image) for c in workload.containers]
         release = self._releases.get(workload.release, NO_RELEASE)
         binary = self._binaries.get(workload.ref, NO_BINARY)
@@ -57,7 +60,7 @@ class _Known:
         seen: list[Seen] = []
         if access.of.get(account) or access.per_namespace.get(account[0]):
             seen.append("rbac")
-        if called:
+        if calls:
             seen.append("audit")
         if addon and not seen:
             seen.append("add-on")
@@ -66,8 +69,8 @@ class _Known:
         version = _version(workload, parsed, release, addon)
         token = self._tokens.get(account) if workload.token is None else workload.token
         notes = []
-        if token is False and not called:
-            notes.append("its pods get no token of this service account by default")
+        if token is False and not calls:
+            notes.append("its pods do not mount a service account token by default")
         if addon and addon.note and addon.rule != "untied":
             notes.append(addon.note)
         grants = access.grants(account)
@@ -93,14 +96,14 @@ class _Known:
             client_go=binary.client_go,
             client_minor=client_go_minor(binary.client_go),
             crds=self._crds.get(workload.ref, ()),
-            callers=called,
+            callers=calls,
             hops=compat.judge(addon, version, self._path) if addon else (),
             notes=tuple(notes),
         )
 
 
 def outside(facts: InventoryFacts) -> tuple[Call, ...]:
-    """Callers in audit logs whose user is no service account of a workload that is there."""
+    """Return the callers in audit logs that are not the service account of any workload."""
     accounts = {(w.namespace, w.service_account) for w in facts.workloads}
     return tuple(
         call
@@ -110,6 +113,7 @@ def outside(facts: InventoryFacts) -> tuple[Call, ...]:
 
 
 def orphans(facts: InventoryFacts) -> tuple[str, ...]:
+    """Return the names of the CRDs that could not be attributed to any workload."""
     owned = {name for names in _crd_owners(facts).values() for name in names}
     return tuple(sorted(c.name for c in facts.crds if c.name not in owned))
 
@@ -130,7 +134,10 @@ def _version(
     release: Release,
     addon: compat.Addon | None,
 ) -> str:
-    """Of the image that makes it the add-on, else of the first; then chart, then label."""
+    """Determine a workload's version from its images, its chart's appVersion or its label.
+
+    The image that identifies the add-on takes precedence; otherwise the first image is used.
+    """
     ordered = list(parsed)
     if addon:
         ordered.sort(key=lambda i: not any(i.is_of(end) for end in addon.images))
@@ -154,14 +161,18 @@ def _calls_by_account(calls: Iterable[Call]) -> dict[tuple[str, str], tuple[Call
     for call in sorted(calls, key=lambda c: (-c.count, c.agent)):
         if account := _account(call.user):
             found[account].append(call)
-    return {account: tuple(own) for account, own in found.items()}
+    return {account: tuple(account_calls) for account, account_calls in found.items()}
 
 
 def _crd_owners(facts: InventoryFacts) -> dict[str, tuple[str, ...]]:
-    """Workload -> names of CRDs. A CRD belongs to the release that its annotation names or whose
-    chart ships it, else to the workload that is one of its field managers by name, else to the
-    workload whose label `app.kubernetes.io/name` it shares. Within a release the workload that
-    carries the release's own name, or the only one, is the controller."""
+    """Map each workload to the names of the CRDs that it owns.
+
+    The owner of a CRD is the first of these that exists:
+    - The Helm release that its annotation names, or whose chart includes it. Within a release, the
+      controller is the only workload or the workload named after the release.
+    - A workload with the same name as one of its field managers.
+    - A workload with the same `app.kubernetes.io/name` label.
+    """
     shipped: dict[str, str] = {}
     for release in facts.releases:
         for name in release.crds:
@@ -173,13 +184,13 @@ def _crd_owners(facts: InventoryFacts) -> dict[str, tuple[str, ...]]:
     owned: dict[str, list[str]] = defaultdict(list)
     for crd in facts.crds:
         release_ref = crd.release or shipped.get(crd.name, "")
-        holders = _main_of(by_release.get(release_ref, []), release_ref)
-        if not holders:
+        owners = _main_of(by_release.get(release_ref, []), release_ref)
+        if not owners:
             names = {m for m in crd.managers if m not in HELM_MANAGERS}
-            holders = [w for w in facts.workloads if w.name in names]
-        if not holders and crd.app:
-            holders = [w for w in facts.workloads if w.app == crd.app][:1]
-        for workload in holders:
+            owners = [w for w in facts.workloads if w.name in names]
+        if not owners and crd.app:
+            owners = [w for w in facts.workloads if w.app == crd.app][:1]
+        for workload in owners:
             owned[workload.ref].append(crd.name)
     return {ref: tuple(sorted(names)) for ref, names in owned.items()}
 

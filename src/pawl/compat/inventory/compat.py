@@ -1,12 +1,13 @@
-"""Known add-ons, and which Kubernetes minors each of their releases goes with.
+"""The compatibility matrix of known add-on releases and Kubernetes minor versions.
 
-`data/addons.json` holds them: each row has its source and the day that the source was current (or a
-copy of it was read). What no row says is unknown, and stays so: the owner is asked. A user's own
-file adds add-ons and rows, and replaces those of the same name and version.
+The matrix is in `data/addons.json`. Each row records its source and the date on which that source
+was current or was read. A combination without a row is reported as unknown, for the add-on's owner
+to confirm. A user-provided file can add add-ons and rows, and overrides those with the same name
+and version.
 
-What a vendor's table means differs, and the verdict keeps the vendor's word (`basis`):
-`supported` and `required` are promises, outside of which the add-on is *unsupported*; `tested` and
-`client-go` say what was tried, so what is not listed is *untested*, not refused.
+Vendor matrices differ in meaning, so each row keeps the vendor's term in `basis`. Outside a
+`supported` or `required` range, the add-on is *unsupported*. Outside a `tested` or `client-go`
+range, it is only *untested*.
 """
 
 from __future__ import annotations
@@ -29,13 +30,22 @@ Verdict = Literal["supported", "unsupported", "untested", "breaks", "untied", "u
 When = Literal["", "before", "with", "after"]
 
 KUBE_PROXY_BEHIND = 3
-"""kube-proxy may be up to three minors older than the API server, never newer (the version skew
-policy of kubernetes.io/releases/version-skew-policy, since 1.28)."""
+"""kube-proxy may be up to three minor versions older than the API server, but never newer.
+
+Source: kubernetes.io/releases/version-skew-policy, since 1.28.
+"""
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Releases `line` ("1.21": every 1.21.x; "1.21.3": that one; "0.10+": from 0.10 on) go with
-    `oldest` to `newest` ("": no end is named). `breaks`: it is known not to work beyond them."""
+    """The range of Kubernetes minor versions that a release line of an add-on is compatible with.
+
+    Attributes:
+        line: The add-on releases: "1.21" for every 1.21.x, "1.21.3" for one release, or "0.10+" for
+            0.10 and later.
+        oldest: The oldest compatible Kubernetes minor version.
+        newest: The newest compatible Kubernetes minor version, or "" if there is no upper limit.
+        breaks: Whether the add-on is known to fail outside this range.
+    """
 
     line: str
     oldest: str
@@ -52,7 +62,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
     @property
     def first(self) -> Version:
-        """The lowest release that it covers."""
+        """The lowest add-on release that this row covers."""
         return _lowest(self.line)
 
     def covers(self, version: Version) -> bool:
@@ -78,9 +88,16 @@ class Retired(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class Addon(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`images` are ends of image repositories, `charts` names of Helm charts. `rule`: the version
-    follows Kubernetes' own (`same-minor`, `kube-proxy`), or is `untied`: its project names no
-    Kubernetes versions on purpose. `source` and `as_of` are the rule's."""
+    """A known add-on and its compatibility with Kubernetes versions.
+
+    Attributes:
+        images: Suffixes of the image repositories that identify the add-on.
+        charts: The names of its Helm charts.
+        rule: `same-minor` or `kube-proxy` if its version tracks the Kubernetes version, or `untied`
+            if the project deliberately publishes no compatibility matrix.
+        source: The source of `rule`.
+        as_of: The date on which `source` was current.
+    """
 
     name: str
     what: str
@@ -94,14 +111,20 @@ class Addon(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     rows: tuple[Row, ...] = ()
 
     def row(self, version: Version) -> Row | None:
-        """Return the row that says most about a release: an exact one before a line of releases."""
+        """Return the most specific matrix row for a release, preferring an exact version."""
         found = [r for r in self.rows if r.covers(version)]
         return max(found, key=lambda r: (not r.line.endswith("+"), r.parts), default=None)
 
 
 class Hop(msgspec.Struct, frozen=True, kw_only=True):
-    """The verdict for one hop, from `start` to `minor`. `move_to` is the release to go to, `when`
-    in relation to the hop. `version` is what would run then, moves of earlier hops included."""
+    """The compatibility of an add-on with one minor-version upgrade, from `start` to `minor`.
+
+    Attributes:
+        version: The add-on version at that point, assuming that earlier recommendations are
+            followed.
+        move_to: The recommended add-on release, if the add-on should be upgraded.
+        when: When to install that release, relative to the Kubernetes upgrade.
+    """
 
     start: str
     minor: str
@@ -121,24 +144,27 @@ def shipped() -> tuple[Addon, ...]:
 
 
 def merged(data: object, where: str, base: Sequence[Addon] = ()) -> tuple[Addon, ...]:
-    """Return the shipped add-ons with the user's; raise ConfigError with the place of a mistake."""
+    """Merge user-defined add-ons into the built-in matrix. Raises `ConfigError` if invalid."""
     try:
-        own = msgspec.convert(data or [], type=tuple[Addon, ...])
-        for addon in own:
+        user_addons = msgspec.convert(data or [], type=tuple[Addon, ...])
+        for addon in user_addons:
             for row in addon.rows:
                 _ = (row.parts, Minor.parse(row.oldest), row.newest and Minor.parse(row.newest))
     except (msgspec.ValidationError, ValueError) as error:
         raise ConfigError(where, [f"{error}; see docs/inventory.md, Your own rows"]) from error
     found = {a.name: a for a in (base or shipped())}
-    for addon in own:
-        held = found.get(addon.name)
-        rows = {r.line: r for r in (*(held.rows if held else ()), *addon.rows)}
+    for addon in user_addons:
+        existing = found.get(addon.name)
+        rows = {r.line: r for r in (*(existing.rows if existing else ()), *addon.rows)}
         found[addon.name] = msgspec.structs.replace(addon, rows=tuple(rows.values()))
     return tuple(found.values())
 
 
 def find(addons: Iterable[Addon], images: Sequence[Image], chart: str = "") -> Addon | None:
-    """Return the add-on that a workload is, by its images first, because charts bring others."""
+    """Identify the add-on that a workload runs, or return None.
+
+    Images take precedence over the chart name, because a chart can also install other software.
+    """
     addons = tuple(addons)
     for image in images:
         for addon in addons:
@@ -148,36 +174,41 @@ def find(addons: Iterable[Addon], images: Sequence[Image], chart: str = "") -> A
 
 
 def judge(addon: Addon, version: str, path: Sequence[str]) -> tuple[Hop, ...]:
-    """One verdict for each hop of `path` (minors, the running one first), each in the light of the
-    moves that the earlier ones asked for."""
+    """Return an add-on's compatibility with each minor-version upgrade in `path`.
+
+    Each verdict assumes that the add-on upgrades recommended for earlier hops have been applied.
+
+    Args:
+        path: Kubernetes minor versions, starting with the current one.
+    """
     minors = [Minor.parse(m) for m in path]
     try:
-        at: Version | None = Version.parse(version)
+        installed: Version | None = Version.parse(version)
     except ValueError:
-        at = None
+        installed = None
     hops: list[Hop] = []
     for number, (start, minor) in enumerate(pairwise(minors)):
         hop = functools.partial(
             Hop,
             start=str(start),
             minor=str(minor),
-            version=str(at or ""),
+            version=str(installed or ""),
             source=addon.source,
             as_of=addon.as_of,
         )
         if addon.rule == "untied":
             hops.append(hop(version=version, verdict="untied", why=addon.note))
-        elif at is None:
+        elif installed is None:
             hops.append(hop(verdict="unknown", why="its version is not known"))
         elif addon.rule == "kube-proxy":
-            hops.append(_kube_proxy(hop, at, start, minor))
+            hops.append(_kube_proxy(hop, installed, start, minor))
         elif addon.rule == "same-minor":
-            hops.append(_same_minor(hop, at, minor))
+            hops.append(_same_minor(hop, installed, minor))
         else:
-            told = _by_rows(hop, addon, at, minor)
-            hops.append(_move(told, addon, at, start, minor, minors[number + 1 :]))
+            evaluation = _by_rows(hop, addon, installed, minor)
+            hops.append(_move(evaluation, addon, installed, start, minor, minors[number + 1 :]))
         if hops[-1].move_to:
-            at = _lowest(hops[-1].move_to)
+            installed = _lowest(hops[-1].move_to)
     return tuple(hops)
 
 
@@ -190,14 +221,17 @@ def _kube_proxy(hop: functools.partial[Hop], at: Version, start: Minor, minor: M
     behind = minor - at.minor_line
     if behind > KUBE_PROXY_BEHIND:
         why = (
-            f"kube-proxy {at} would be {behind} minors older than the API servers; "
-            f"{KUBE_PROXY_BEHIND} are allowed"
+            f"kube-proxy {at} would be {behind} minor versions older than the API servers; "
+            f"the limit is {KUBE_PROXY_BEHIND}"
         )
         return hop(verdict="unsupported", why=why, move_to=str(start), when="before")
     if behind < 0:
         why = f"kube-proxy {at} is newer than the API servers will be"
         return hop(verdict="unsupported", why=why)
-    why = f"may be up to {KUBE_PROXY_BEHIND} minors older than the API servers, and is {behind}"
+    why = (
+        f"kube-proxy would be {behind} minor versions behind the API servers; "
+        f"up to {KUBE_PROXY_BEHIND} are allowed"
+    )
     if not behind:
         return hop(verdict="supported", why=why)
     return hop(verdict="supported", why=why, move_to=str(minor), when="after")
@@ -205,16 +239,17 @@ def _kube_proxy(hop: functools.partial[Hop], at: Version, start: Minor, minor: M
 
 def _same_minor(hop: functools.partial[Hop], at: Version, minor: Minor) -> Hop:
     if at.minor_line == minor:
-        return hop(verdict="supported", why=f"its minor is Kubernetes' {minor}")
-    why = f"its minor is to be Kubernetes' own: {minor}.x after the control plane is at {minor}"
+        return hop(verdict="supported", why=f"its minor version matches Kubernetes {minor}")
+    why = f"its minor version must match Kubernetes: install {minor}.x after the control plane"
     return hop(verdict="untested", why=why, move_to=str(minor), when="after")
 
 
 def _by_rows(hop: functools.partial[Hop], addon: Addon, at: Version, minor: Minor) -> Hop:
     row = addon.row(at)
     if row is None:
-        what = "no row of the table" if addon.rows else "no table"
-        return hop(verdict="unknown", why=f"{what} says what {addon.name} {at} goes with")
+        what = "no matching row" if addon.rows else "no rows"
+        why = f"the compatibility matrix has {what} for {addon.name} {at}"
+        return hop(verdict="unknown", why=why)
     verdict: Verdict
     if row.goes_with(minor):
         verdict = "supported"
@@ -223,8 +258,8 @@ def _by_rows(hop: functools.partial[Hop], addon: Addon, at: Version, minor: Mino
     else:
         promised = row.basis in ("supported", "required")
         verdict = "breaks" if row.breaks else "unsupported" if promised else "untested"
-        word = {"breaks": "does not work there; it goes with", "unsupported": "supports only",
-                "untested": "names only"}[verdict]  # fmt: skip
+        word = {"breaks": "works only with", "unsupported": "supports only",
+                "untested": "is documented only for"}[verdict]  # fmt: skip
     why = f"{addon.name} {row.line} {word} {row.range}"
     return hop(verdict=verdict, why=why, source=row.source, as_of=row.as_of)
 
@@ -232,11 +267,11 @@ def _by_rows(hop: functools.partial[Hop], addon: Addon, at: Version, minor: Mino
 def _move(
     hop: Hop, addon: Addon, at: Version, start: Minor, minor: Minor, ahead: Sequence[Minor]
 ) -> Hop:
-    """Choose the release to go to.
+    """Recommend an add-on release for a hop that the installed release does not support.
 
-    A release that works on both sides of the hop is installed before it; of these, the one that
-    lasts for most of the later hops, and then the oldest. If there is none, a release is installed
-    after the hop.
+    A release that supports both Kubernetes versions is installed before the hop. Among such
+    releases, the one that supports the most later hops is preferred, and then the oldest. If no
+    release supports both versions, the new release is installed after the hop.
     """
     if hop.verdict == "supported":
         return hop
@@ -245,19 +280,19 @@ def _move(
     choice = spanning or newer
     if not choice:
         if addon.rows and hop.verdict != "unknown":
-            said = "; no release in the table goes with it: ask the vendor, or replace it"
-            return msgspec.structs.replace(hop, why=hop.why + said)
+            advice = "; no known release is compatible, so contact the vendor or replace the add-on"
+            return msgspec.structs.replace(hop, why=hop.why + advice)
         return hop
 
-    def lasts(row: Row) -> int:
+    def supported_hops(row: Row) -> int:
         return next((i for i, m in enumerate(ahead) if not row.goes_with(m)), len(ahead))
 
-    best = max(choice, key=lambda r: (lasts(r), tuple(-p for p in r.parts)))
+    best = max(choice, key=lambda r: (supported_hops(r), tuple(-p for p in r.parts)))
     when: When = "before" if spanning else "after"
-    said = f"; {best.line} goes with {best.range}"
+    advice = f"; {best.line} is compatible with {best.range}"
     if not spanning:
-        said += f", but not with {start}: move right after the hop"
+        advice += f", but not with {start}, so install it immediately after the Kubernetes upgrade"
     return msgspec.structs.replace(
-        hop, move_to=best.line.rstrip("+"), when=when, why=hop.why + said,
+        hop, move_to=best.line.rstrip("+"), when=when, why=hop.why + advice,
         source=hop.source or best.source, as_of=hop.as_of or best.as_of,
     )  # fmt: skip

@@ -1,10 +1,12 @@
-"""Version constraints of a chart's `kubeVersion`, as Helm reads them.
+"""Evaluate a chart's `kubeVersion` constraint in the same way as Helm.
 
-Helm uses github.com/Masterminds/semver/v3: "||" between alternatives, "," or blanks between what
-must all hold; =, !=, >, <, >=, <=, => and =<, ~ and ~> (patches), ^ (up to the next major),
-"A - B", and x, X or * for any number. What must hold together takes a pre-release version only if
-one of its parts names a pre-release, which is why charts write ">=1.25.0-0". Helm compares with the
-cluster's version as it is, so a distribution's "v1.34.1-eks-1" is a pre-release there, and here.
+Helm uses github.com/Masterminds/semver/v3. "||" means OR, and a comma or space means AND. The
+operators are =, !=, >, <, >=, <=, => and =<, ~ and ~> (patch updates), ^ (up to the next major
+version) and "A - B". The wildcards are x, X and *.
+
+An AND group accepts a pre-release only if one of its comparisons specifies a pre-release, which is
+why charts use ">=1.25.0-0". Helm compares the cluster's version string unmodified, so a
+distribution's "v1.34.1-eks-1" counts as a pre-release.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ _RANGE = re.compile(rf"\s*{_VERSION}\s+-\s+{_VERSION}\s*")
 
 @dataclass(frozen=True)
 class _Wanted:
-    """One comparison. `parts` is how many of the three numbers were written (not wild)."""
+    """A single version comparison. `parts` counts the version components before a wildcard."""
 
     operator: str
     version: Version
@@ -57,7 +59,7 @@ class _Wanted:
         return self.parts == 0 or self.version <= version < self._beyond()
 
     def _beyond(self) -> Version:
-        """Return the first version after all that the written parts name."""
+        """Return the lowest version above the range that a partial version such as 1.2.x covers."""
         v = self.version
         if self.parts == 1:
             return Version(v.major + 1, 0, 0)
@@ -66,7 +68,7 @@ class _Wanted:
         return Version(v.major, v.minor, v.patch + 1)
 
     def _caret(self) -> Version:
-        """Up to the next change of the leftmost number that is not zero."""
+        """Return the exclusive upper bound for ^: the leftmost nonzero component plus one."""
         v = self.version
         if v.major > 0 or self.parts == 1:
             return Version(v.major + 1, 0, 0)
@@ -76,25 +78,25 @@ class _Wanted:
 
 
 class Constraint:
-    """`Constraint(">=1.25.0-0 <1.36").admits(Version.parse("1.35.1"))`."""
+    """A Helm version constraint, such as ">=1.25.0-0 <1.36"."""
 
     def __init__(self, text: str) -> None:
-        """Parse the constraint; raise ValueError with the text if it is invalid."""
+        """Parse the constraint. Raises `ValueError` if it is invalid."""
         self.text = text
         self._alternatives = [self._all(part) for part in text.split("||")]
 
     def admits(self, version: Version) -> bool:
         return any(
-            (not version.pre or any(one.version.pre for one in every))
-            and all(one.admits(version) for one in every)
-            for every in self._alternatives
+            (not version.pre or any(comparison.version.pre for comparison in group))
+            and all(comparison.admits(version) for comparison in group)
+            for group in self._alternatives
         )
 
     def _all(self, text: str) -> list[_Wanted]:
         found: list[_Wanted] = []
         rest = text.strip()
         if not rest:
-            raise ValueError(f"{self.text!r} is no version constraint")
+            raise ValueError(f"{self.text!r} is not a valid version constraint")
         while rest:
             if m := _RANGE.match(rest):
                 found.append(_wanted(">=", m[1], m[2], m[3], m[4]))
@@ -102,7 +104,7 @@ class Constraint:
             elif m := _ONE.match(rest):
                 found.append(_wanted(m[1] or "", m[2], m[3], m[4], m[5]))
             else:
-                raise ValueError(f"{self.text!r} is no version constraint: {rest!r}")
+                raise ValueError(f"{self.text!r} is not a valid version constraint: {rest!r}")
             rest = rest[m.end() :].strip(" ,")
         return found
 

@@ -1,7 +1,7 @@
-"""What an inventory reads of a cluster: workloads, RBAC, Helm releases, CRDs, calls, binaries.
+"""The inventory's input: workloads, RBAC, Helm releases, CRDs, API calls and binaries.
 
-Nothing here holds a secret: of a Helm release only the chart's identity is kept, never a value, and
-of an object only the labels and annotations that say whose it is.
+These facts never contain secrets. They include the chart metadata of a Helm release but not its
+values, and only those labels and annotations that identify an object's owner.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ class Fact(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Named(Fact, frozen=True, kw_only=True):
-    """Something in a namespace, or "" where it is of the whole cluster."""
+    """An object with a namespace and a name. `namespace` is "" for cluster-scoped objects."""
 
     namespace: str
     name: str
@@ -33,11 +33,14 @@ class Container(Fact, frozen=True, kw_only=True):
 
 
 class WorkloadFact(Fact, frozen=True, kw_only=True):
-    """One workload: the controller of pods, or a pod by itself.
+    """A workload: a pod controller or a standalone pod.
 
-    `token`: whether its pods get a service account token (None: the service account decides).
-    `release` is the Helm release "namespace/name" that its annotations name, `chart` the content of
-    its label `helm.sh/chart`. `pods` are (uid, node) of the pods that run it.
+    Attributes:
+        token: Whether its pods get a service account token, or None if the service account's
+            setting applies.
+        release: The Helm release from its annotations, as "namespace/name".
+        chart: The value of its `helm.sh/chart` label.
+        pods: The (UID, node) of each of its running pods.
     """
 
     kind: str
@@ -63,7 +66,7 @@ class ServiceAccountFact(Named, frozen=True, kw_only=True):
 
 
 class Rule(Fact, frozen=True, kw_only=True):
-    """A PolicyRule of RBAC, as the API writes it."""
+    """An RBAC PolicyRule, as returned by the Kubernetes API."""
 
     verbs: tuple[str, ...] = ()
     groups: tuple[str, ...] = field(name="apiGroups", default=())
@@ -73,8 +76,11 @@ class Rule(Fact, frozen=True, kw_only=True):
 
 
 class Role(Named, frozen=True, kw_only=True):
-    """`namespace` is "" for a ClusterRole. `aggregates`: label sets, each of which adds the rules
-    of the ClusterRoles that carry it (the controller manager writes them into `rules` too)."""
+    """A Role, or a ClusterRole if `namespace` is "".
+
+    `aggregates` contains the label selectors of an aggregated ClusterRole. Each selector adds the
+    rules of the matching ClusterRoles, which the controller manager also copies into `rules`.
+    """
 
     rules: tuple[Rule, ...] = ()
     labels: dict[str, str] = {}
@@ -88,8 +94,11 @@ class Subject(Fact, frozen=True, kw_only=True):
 
 
 class Binding(Named, frozen=True, kw_only=True):
-    """`namespace` is "" for a ClusterRoleBinding. `default`: one of the API server's own
-    (label kubernetes.io/bootstrapping=rbac-defaults), which every client has anyway."""
+    """A RoleBinding, or a ClusterRoleBinding if `namespace` is "".
+
+    `default` marks the API server's built-in bindings (label
+    kubernetes.io/bootstrapping=rbac-defaults), which are not specific to any workload.
+    """
 
     role_kind: str
     role: str
@@ -98,7 +107,7 @@ class Binding(Named, frozen=True, kw_only=True):
 
 
 class Release(Named, frozen=True, kw_only=True):
-    """A Helm release, newest revision. `crds` are names of CRDs in the chart's `crds/`."""
+    """The latest revision of a Helm release. `crds` lists the CRDs in the chart's `crds/`."""
 
     chart: str
     version: str
@@ -108,7 +117,7 @@ class Release(Named, frozen=True, kw_only=True):
 
 
 class Crd(Fact, frozen=True, kw_only=True):
-    """`managers` are the field managers of the definition, `release` as for a workload."""
+    """A CustomResourceDefinition with its field managers and Helm release ("namespace/name")."""
 
     name: str
     managers: tuple[str, ...] = ()
@@ -117,8 +126,13 @@ class Crd(Fact, frozen=True, kw_only=True):
 
 
 class Call(Fact, frozen=True, kw_only=True):
-    """What audit logs saw of one user and user agent. `deprecated` holds
-    (group/version/resource, the minor that removes it); `last` is RFC 3339."""
+    """A summary of the audit log entries for one user and user agent.
+
+    Attributes:
+        last: The time of the latest request, in RFC 3339 format.
+        deprecated: The deprecated APIs that were called, as pairs of group/version/resource and the
+            minor version that removes the API.
+    """
 
     user: str
     agent: str
@@ -128,7 +142,10 @@ class Call(Fact, frozen=True, kw_only=True):
 
 
 class Binary(Fact, frozen=True, kw_only=True):
-    """Go build information of a program. `workload` is "Kind namespace/name", or "" by hand."""
+    """The build information of a Go binary.
+
+    `workload` is "Kind namespace/name", or "" for a file that the user specified.
+    """
 
     workload: str
     path: str
@@ -145,7 +162,10 @@ class CorefileText(Named, frozen=True, kw_only=True):
 
 
 class InventoryFacts(Fact, frozen=True, kw_only=True):
-    """All of it. `server` is the oldest API server's version, "" when it was not read."""
+    """All data that the inventory reads from a cluster.
+
+    `server` is the version of the oldest API server, or "" if it could not be read.
+    """
 
     server: str = ""
     workloads: tuple[WorkloadFact, ...] = ()
@@ -158,8 +178,10 @@ class InventoryFacts(Fact, frozen=True, kw_only=True):
     calls: tuple[Call, ...] = ()
     calls_read: bool = False
     requested: tuple[tuple[str, str], ...] = ()
-    """Deprecated APIs ("autoscaling/v2beta2/horizontalpodautoscalers") for which an API server was
-    asked by whomever, and the minor that no longer serves them."""
+    """Deprecated APIs that any client has requested, with the minor version that removes them.
+
+    An API has the form "autoscaling/v2beta2/horizontalpodautoscalers".
+    """
     binaries: tuple[Binary, ...] = ()
     corefiles: tuple[CorefileText, ...] = ()
     unread: tuple[Unread, ...] = ()

@@ -1,13 +1,14 @@
-"""Go build information out of an executable, with as few reads as possible.
+"""Extract Go build information from an ELF binary with as few reads as possible.
 
-The layout is that of Go's own debug/buildinfo: since 1.18 a section `.go.buildinfo` holds 32 bytes
-of header (magic, pointer size, flags), then the version and the module list as strings with a
-varint length; 1.13 to 1.17 hold two pointers to Go string headers instead. The module list is
-wrapped in 16 bytes of sentinel on both sides, and lists `path`, `mod`, `dep` and `=>` (replacement)
+The format follows Go's debug/buildinfo. Since Go 1.18, the `.go.buildinfo` section contains a
+32-byte header (magic, pointer size, flags), followed by the Go version and the module list as
+varint-prefixed strings. Go 1.13 to 1.17 store two pointers to Go string headers instead. The module
+list has a 16-byte sentinel at each end and consists of `path`, `mod`, `dep` and `=>` (replacement)
 lines.
 
-The parser asks for ranges and is given bytes, so the same code reads a local file, a file in a
-container image and a process of a host over SSH: some 10 KiB of a binary of 100 MiB.
+The parser is a generator that yields byte ranges and receives their content. The same code can
+therefore read a local file, a file in a container image, or a remote binary over SSH. It reads
+about 10 KiB of a 100 MiB binary.
 """
 
 from __future__ import annotations
@@ -21,24 +22,27 @@ MAGIC = b"\xff Go buildinf:"
 MOST_SECTIONS = 512
 MOST_SEGMENTS = 64
 ENTRY = 64
-"""Bytes of a section's header in ELF of 64 bits; that of a segment has 56."""
+"""The size of a 64-bit ELF section header in bytes. A segment header has 56 bytes."""
 MOST_TEXT = 1 << 20
 SCAN = 64 << 10
 _INLINE, _BIG = 2, 1
 _LOAD, _WRITABLE = 1, 2
 
 Range = tuple[int, int]
-"""(offset, length) of the bytes that are wanted next; an answer may be shorter at the end."""
+"""The (offset, length) to read next. The caller may return fewer bytes at the end of the file."""
 Reading = Generator[Range, bytes, "BuildInfo"]
 
 
 class NotGo(Exception):
-    """The file is no ELF executable, or has no Go build information. `str` says which."""
+    """The file is not an ELF binary or has no Go build information."""
 
 
 @dataclass(frozen=True)
 class BuildInfo:
-    """`go` such as "go1.24.2"; `deps` maps a module path to its version, replacements applied."""
+    """The Go version, such as "go1.24.2", and the modules that a binary was built with.
+
+    `deps` maps each module path to its version after replacements.
+    """
 
     go: str
     path: str = ""
@@ -48,8 +52,11 @@ class BuildInfo:
 
     @property
     def client_go(self) -> str:
-        """The version of k8s.io/client-go, "" when it is not linked in. The components that are
-        built within kubernetes/kubernetes have it as part of that release."""
+        """The version of k8s.io/client-go in the binary, or "" if the binary does not link it.
+
+        For components built in kubernetes/kubernetes, the version is derived from the Kubernetes
+        release.
+        """
         found = self.deps.get("k8s.io/client-go", "")
         if found in ("", "v0.0.0", "(devel)") and self.main == "k8s.io/kubernetes":
             return re.sub(r"^v1\.", "v0.", self.main_version)
@@ -61,10 +68,10 @@ class BuildInfo:
 
 
 def client_go_minor(version: str) -> str:
-    """Return the Kubernetes minor of a client-go: "1.34" for v0.34.1; "" if unknown.
+    """Return the Kubernetes minor version for a client-go version ("1.34" for v0.34.1), or "".
 
-    Since v0.17 the minor is the version's own; v6 to v12 are those of 1.9 to 1.15, by the matrix in
-    client-go's README.
+    Since v0.17, the minor numbers are the same. Versions v6 to v12 correspond to Kubernetes 1.9 to
+    1.15, according to the matrix in the client-go README.
     """
     if m := re.match(r"^v0\.([0-9]{1,4})\.", version):
         return f"1.{m[1]}"
@@ -74,20 +81,21 @@ def client_go_minor(version: str) -> str:
 
 
 def read() -> Reading:
-    """Read the build information of one file, step by step; drive it with `pull` or by hand.
+    """Return a generator that parses the Go build information of one file.
 
-    The file says what to read next, and a pod's program belongs to its owner: impossible places,
-    and more than `MOST_TEXT` at once, are never read.
+    The caller reads each yielded byte range and sends the bytes back. The ranges come from a pod's
+    binary, which is untrusted, so impossible offsets and reads larger than `MOST_TEXT` are
+    rejected.
     """
     steps = _read()
-    wanted = next(steps)
+    byte_range = next(steps)
     while True:
-        at, length = wanted
-        if at + length >= 1 << 62 or length > MOST_TEXT:
-            raise NotGo("its headers name what no program has")
-        data = yield wanted
+        offset, length = byte_range
+        if offset + length >= 1 << 62 or length > MOST_TEXT:
+            raise NotGo("its ELF headers contain an invalid offset or size")
+        data = yield byte_range
         try:
-            wanted = steps.send(data)
+            byte_range = steps.send(data)
         except StopIteration as done:
             info: BuildInfo = done.value
             return info
@@ -96,7 +104,7 @@ def read() -> Reading:
 def _read() -> Reading:
     head = yield (0, 64)
     if head[:4] != b"\x7fELF":
-        raise NotGo("it is no ELF executable")
+        raise NotGo("it is not an ELF executable")
     elf = _Elf(head)
     place = yield from _place(elf)
     if place is None:
@@ -112,11 +120,11 @@ def _read() -> Reading:
 
 
 class _Elf:
-    """The header's numbers: 64 or 32 bits, either byte order."""
+    """The parsed header of a 32-bit or 64-bit ELF file in either byte order."""
 
     def __init__(self, head: bytes) -> None:
         if len(head) < 52:
-            raise NotGo("it is cut short")
+            raise NotGo("it is truncated")
         self.wide = head[4] == 2
         self.order = ">" if head[5] == 2 else "<"
         if self.wide:
@@ -129,39 +137,39 @@ class _Elf:
             self.unpack("HHHHH", names)
         )
         if self.segments > MOST_SEGMENTS or max(self.segment_size, self.section_size) > ENTRY:
-            raise NotGo("its tables are larger than those of any program")
+            raise NotGo("its ELF header tables exceed the size limit")
 
     def unpack(self, form: str, data: bytes) -> tuple[int, ...]:
         try:
             return struct.unpack(self.order + form, data)
         except struct.error as error:
-            raise NotGo("it is cut short") from error
+            raise NotGo("it is truncated") from error
 
     def loads(self, table: bytes) -> list[tuple[int, int, int, int]]:
         """Return (flags, file offset, address, size in the file) of each loaded segment."""
         found = []
         for i in range(self.segments):
-            one = table[i * self.segment_size : (i + 1) * self.segment_size]
+            entry = table[i * self.segment_size : (i + 1) * self.segment_size]
             if self.wide:
-                kind, flags, offset, address, _, size = self.unpack("IIQQQQ", one[:40])
+                kind, flags, offset, address, _, size = self.unpack("IIQQQQ", entry[:40])
             else:
-                kind, offset, address, _, size, _, flags = self.unpack("IIIIIII", one[:28])
+                kind, offset, address, _, size, _, flags = self.unpack("IIIIIII", entry[:28])
             if kind == _LOAD:
                 found.append((flags, offset, address, size))
         return found
 
 
 def _place(elf: _Elf) -> Generator[Range, bytes, int | None]:
-    """Where the build information begins: by its section, else by scanning the data segment."""
+    """Return the file offset of the build information, from its section or by scanning the data."""
     if 0 < elf.sections <= MOST_SECTIONS:
         table = yield (elf.sections_at, elf.sections * elf.section_size)
         entries = []
         for i in range(elf.sections):
-            one = table[i * elf.section_size : (i + 1) * elf.section_size]
+            entry = table[i * elf.section_size : (i + 1) * elf.section_size]
             if elf.wide:
-                name, _, _, _, offset, size = elf.unpack("IIQQQQ", one[:40])
+                name, _, _, _, offset, size = elf.unpack("IIQQQQ", entry[:40])
             else:
-                name, _, _, _, offset, size = elf.unpack("IIIIII", one[:24])
+                name, _, _, _, offset, size = elf.unpack("IIIIII", entry[:24])
             entries.append((name, offset, size))
         if elf.names < len(entries):
             _, offset, size = entries[elf.names]
@@ -190,7 +198,7 @@ def _inline(at: int) -> Generator[Range, bytes, tuple[str, bytes]]:
 
 
 def _text(data: bytes, at: int) -> Generator[Range, bytes, tuple[bytes, int]]:
-    """Read a string with its varint length at `at`; return it and the length of both."""
+    """Read a varint-prefixed string at offset `at`; return it and the number of bytes consumed."""
     length = shift = used = 0
     for byte in data[:10]:
         length |= (byte & 0x7F) << shift
@@ -198,15 +206,15 @@ def _text(data: bytes, at: int) -> Generator[Range, bytes, tuple[bytes, int]]:
         if not byte & 0x80:
             break
     if length > MOST_TEXT:
-        raise NotGo(f"its build information claims {length} bytes")
-    held = data[used : used + length]
-    if len(held) < length:
-        held = yield (at + used, length)
-    return held, used + length
+        raise NotGo(f"its build information has an invalid length of {length} bytes")
+    content = data[used : used + length]
+    if len(content) < length:
+        content = yield (at + used, length)
+    return content, used + length
 
 
 def _pointed(elf: _Elf, start: bytes) -> Generator[Range, bytes, tuple[str, bytes]]:
-    """Before Go 1.18: two pointers to (pointer, length) pairs, as addresses of the process."""
+    """Read the format before Go 1.18: two virtual addresses of (pointer, length) string headers."""
     width = start[14]
     if width not in (4, 8):
         raise NotGo("its build information is damaged")
@@ -230,7 +238,7 @@ def _offset(loads: list[tuple[int, int, int, int]], address: int) -> int:
     for _, offset, start, size in loads:
         if start <= address < start + size:
             return offset + address - start
-    raise NotGo("its build information points nowhere")
+    raise NotGo("its build information points to an unmapped address")
 
 
 def parse(go: str, body: bytes) -> BuildInfo:

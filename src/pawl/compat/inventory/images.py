@@ -1,6 +1,6 @@
-"""Image references: repository and version, as the field writes them.
+"""Parse container image references into a repository and a version.
 
-The grammar is that of github.com/distribution/reference: [host[:port]/]path[:tag][@digest].
+The grammar follows github.com/distribution/reference: [host[:port]/]path[:tag][@digest].
 """
 
 from __future__ import annotations
@@ -14,14 +14,17 @@ _PRE = re.compile(r"^(?:rc|alpha|beta|pre)\d*(?:[.\-].*)?$")
 
 
 class Image(msgspec.Struct, frozen=True, kw_only=True):
-    """`repository` without its host's port; `version` "1.15.1" or "1.15.0-rc.1", "" when the tag
-    is no version (latest, a digest alone)."""
+    """The repository and version of a container image.
+
+    `version` has the form "1.15.1" or "1.15.0-rc.1". It is "" if the tag is not a version, such as
+    `latest`, or if the reference has only a digest.
+    """
 
     repository: str
     version: str = ""
 
     def is_of(self, ending: str) -> bool:
-        """Whether the repository ends with these path segments: mirrors keep the end."""
+        """Return whether the repository ends with these path segments, which mirrors preserve."""
         return self.repository == ending or self.repository.endswith(f"/{ending}")
 
 
@@ -33,7 +36,11 @@ def parse(reference: str) -> Image:
 
 
 def version_of(tag: str) -> str:
-    """ "v1.15.1" and "1.15.1-alpine" are 1.15.1; "1.15.0-rc.1" stays a pre-release. "" for none."""
+    """Return the version in an image tag, or "" if the tag is not a version.
+
+    Both "v1.15.1" and "1.15.1-alpine" become "1.15.1". A pre-release such as "1.15.0-rc.1" keeps
+    its suffix.
+    """
     found = _TAG.match(tag.strip())
     if not found:
         return ""

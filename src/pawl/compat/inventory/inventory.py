@@ -1,4 +1,4 @@
-"""The one step from what was read to the answer."""
+"""Build the inventory report from the facts that were read from a cluster."""
 
 from __future__ import annotations
 
@@ -24,9 +24,14 @@ def take(
     addons: Sequence[compat.Addon] | None = None,
     start: str = "",
 ) -> Inventory:
-    """`start` is the minor that the API servers act as, where it is not that of their binaries.
+    """Build the inventory of API clients and add-ons for an upgrade to the minor version `to`.
 
-    Raises ConfigError for a target that the tables do not cover or that lies behind.
+    Args:
+        start: The minor version that the API servers emulate, if it differs from their binary
+            version.
+
+    Raises:
+        ConfigError: The target is not in the release data or is older than the cluster.
     """
     addons = compat.shipped() if addons is None else addons
     hops = path(start or facts.server, demand_known(knowledge, to))
@@ -34,8 +39,8 @@ def take(
     notes = [*rbac.resolve(facts).dangling]
     if not facts.calls_read:
         notes.append(
-            "no audit log was read: clients are listed by what they may do, not by what they do "
-            "(give --audit FILE, or run it with pawl.yaml where the hosts keep one)"
+            "no audit log was read, so clients are listed by their RBAC permissions rather than "
+            "their requests (use --audit FILE, or a pawl.yaml whose hosts have audit logs)"
         )
     days = [row.as_of for addon in addons for row in addon.rows] + [a.as_of for a in addons]
     return Inventory(
@@ -53,7 +58,7 @@ def take(
 
 
 def next_minor(facts: InventoryFacts, tables: Knowledge) -> str:
-    """Return the minor after that of the oldest API server, or the newest that is known."""
+    """Return the minor version after the oldest API server's, or else the newest known one."""
     if not facts.server:
         return tables.newest
     following = str(Minor.parse(facts.server) + 1)
@@ -61,16 +66,16 @@ def next_minor(facts: InventoryFacts, tables: Knowledge) -> str:
 
 
 def plan_findings(found: Inventory) -> tuple[Finding, ...]:
-    """Return the findings on add-ons and charts, unknown ones too, which a plan carries.
+    """Return the add-on and Helm chart findings to include in a plan, including unknown results.
 
-    The scan reports who calls a removed API, with a grade (PAWL-S001, S004); an inventory has only
-    hints about that.
+    Findings about clients of removed APIs are excluded. The inventory only has hints about those,
+    whereas the scan reports them with a confidence grade (PAWL-S001, S004).
     """
     return tuple(f for f in found.findings if f.code in judge.OF_ADDONS)
 
 
 def path(server: str, target: str) -> tuple[str, ...]:
-    """Return the minors from the running one to the target; that one alone if they are equal."""
+    """Return the minor versions from the current version through the target, inclusive."""
     end = Minor.parse(target)
     if not server:
         return (str(end), str(end))

@@ -1,7 +1,7 @@
-"""What a person must know of an inventory before the upgrade: findings PAWL-A001 to PAWL-A010.
+"""Derive the findings PAWL-A001 to PAWL-A010 from the inventory of API clients and add-ons.
 
-Only what is known to break blocks. A vendor's table ends where the vendor stopped writing, so what
-is unsupported or untested warns: whoever approves the plan has accepted it.
+Only known failures are blockers. Vendor compatibility matrices are often incomplete, so unsupported
+and untested combinations are warnings, which the approver of the plan accepts.
 """
 
 from __future__ import annotations
@@ -21,23 +21,26 @@ from pawl.model.plural import some
 from pawl.model.version import Version
 
 CODES = {
-    "PAWL-A001": "an add-on is known to break at a hop",
-    "PAWL-A002": "an add-on does not go with a hop",
-    "PAWL-A003": "what an add-on goes with is not known",
+    "PAWL-A001": "an add-on is known to fail on a Kubernetes version in the upgrade path",
+    "PAWL-A002": "an add-on does not support a Kubernetes version in the upgrade path",
+    "PAWL-A003": "the compatibility of an add-on is unknown",
     "PAWL-A004": "an add-on's project is retired",
-    "PAWL-A005": "a Helm chart refuses the target",
-    "PAWL-A006": "the Corefile holds what CoreDNS gave up",
-    "PAWL-A007": "a client still calls an API that goes away",
-    "PAWL-A008": "RBAC names an API that is gone",
-    "PAWL-A009": "a client's Kubernetes library is old",
-    "PAWL-A010": "an API that goes away was called, and nobody is named",
+    "PAWL-A005": "a Helm chart's kubeVersion excludes the target version",
+    "PAWL-A006": "the Corefile uses a setting that CoreDNS has deprecated or removed",
+    "PAWL-A007": "a client still calls a deprecated API",
+    "PAWL-A008": "an RBAC rule refers to a removed API",
+    "PAWL-A009": "a client uses an old version of client-go",
+    "PAWL-A010": "an unidentified client called a deprecated API",
 }
 OF_ADDONS = tuple(code for code in CODES if code <= "PAWL-A006")
-"""Those on add-ons and charts; the others are on clients."""
+"""The finding codes for add-ons and Helm charts. The remaining codes are about API clients."""
 OLD_CLIENT = 4
-"""client-go tests no combination, but an API lives for at least three minors after its deprecation
-(the deprecation policy of kubernetes.io/docs/reference/using-api/deprecation-policy): a client that
-is further behind can rely on one that is gone. A hint, never more than information."""
+"""A client is reported if its client-go is more than this many minor versions behind.
+
+client-go publishes no tested combinations, but an API is served for at least three minor versions
+after its deprecation (kubernetes.io/docs/reference/using-api/deprecation-policy). An older client
+may depend on a removed API. The finding is only informational.
+"""
 
 
 def findings(
@@ -47,7 +50,8 @@ def findings(
     knowledge: Knowledge,
     path: Sequence[str],
 ) -> tuple[Finding, ...]:
-    every = [
+    """Return all inventory findings for the upgrade `path`, sorted by severity."""
+    all_findings = [
         *_addons(found, addons),
         *_charts(facts, path),
         *_corefiles(facts, found),
@@ -56,25 +60,25 @@ def findings(
         *_libraries(found, path),
         *_requested(facts, found, path),
     ]
-    return tuple(sorted(set(every), key=lambda f: (f.severity.rank, f)))
+    return tuple(sorted(set(all_findings), key=lambda f: (f.severity.rank, f)))
 
 
 def questions(found: Sequence[Client]) -> tuple[str, ...]:
-    """Return one question for each thing that only an owner can answer."""
-    asked = []
+    """Return questions for workload owners about unknown compatibility and missing ownership."""
+    open_questions = []
     for client in found:
         unknown = [h.minor for h in client.hops if h.verdict == "unknown"]
-        whom = client.owner or "whoever owns it"
-        what = client.addon or client.ref
+        owner = client.owner or "unknown owner"
+        product = client.addon or client.ref
         version = f" {client.version}" if client.version else ""
         if unknown:
-            asked.append(
-                f"{whom}: which release of {what}{version} ({client.ref}) goes with Kubernetes "
+            open_questions.append(
+                f"{owner}: which release of {product}{version} ({client.ref}) supports Kubernetes "
                 f"{', '.join(unknown)}?"
             )
         elif not client.addon and "rbac" in client.seen and not client.owner:
-            asked.append(f"{client.ref} may call the API ({client.access}): who owns it?")
-    return tuple(dict.fromkeys(asked))
+            open_questions.append(f"{client.ref} may call the API ({client.access}): who owns it?")
+    return tuple(dict.fromkeys(open_questions))
 
 
 def _addons(found: Sequence[Client], addons: Sequence[compat.Addon]) -> Iterator[Finding]:
@@ -88,7 +92,7 @@ def _addons(found: Sequence[Client], addons: Sequence[compat.Addon]) -> Iterator
                 code="PAWL-A004",
                 severity=Severity.WARNING,
                 subject=client.ref,
-                message=f"{addon.name} is retired since {addon.retired.since}: "
+                message=f"{addon.name} has been retired since {addon.retired.since}: "
                 f"{addon.retired.note} ({addon.retired.source}).",
                 remedy="Plan its replacement before the upgrade.",
             )
@@ -98,7 +102,7 @@ def _addons(found: Sequence[Client], addons: Sequence[compat.Addon]) -> Iterator
 
 
 def _alike(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
-    """Each hop by itself; but hops in a row of which the same is unknown are one question."""
+    """Group consecutive hops whose verdict is unknown for the same reason; yield others singly."""
 
     def same(numbered: tuple[int, compat.Hop]) -> tuple[object, ...]:
         number, hop = numbered
@@ -110,7 +114,7 @@ def _alike(hops: Sequence[compat.Hop]) -> Iterator[list[compat.Hop]]:
 
 
 def _hop(client: Client, hop: compat.Hop, until: str) -> Finding | None:
-    """`until` is where the last hop ends of which the same is to be said."""
+    """Return the finding for a group of hops from `hop` to the minor version `until`, if any."""
     source = f" ({hop.source}, {hop.as_of})" if hop.source else ""
     match hop.verdict:
         case "breaks":
@@ -124,11 +128,17 @@ def _hop(client: Client, hop: compat.Hop, until: str) -> Finding | None:
         case _:
             return None
     if hop.move_to:
-        remedy = f"Move it to {hop.move_to} {hop.when} the hop {hop.start} to {hop.minor}."
+        remedy = (
+            f"Upgrade the add-on to {hop.move_to} {hop.when} the Kubernetes upgrade from "
+            f"{hop.start} to {hop.minor}."
+        )
     elif hop.verdict == "unknown":
-        remedy = "Ask its owner, and add a row of your own (docs/inventory.md, Your own rows)."
+        remedy = (
+            "Confirm compatibility with the add-on's owner, and add a row to the matrix "
+            "(docs/inventory.md, Your own rows)."
+        )
     else:
-        remedy = "Ask its vendor for a release that does, or replace it."
+        remedy = "Contact the vendor for a compatible release, or replace the add-on."
     return Finding(
         code=code,
         severity=severity,
@@ -140,8 +150,11 @@ def _hop(client: Client, hop: compat.Hop, until: str) -> Finding | None:
 
 
 def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
-    """`kubeVersion` is checked by Helm at install and upgrade, not at runtime: what runs goes on,
-    the next `helm upgrade` (and so a rollback) of the release is refused."""
+    """Report Helm releases whose chart's `kubeVersion` excludes a version in the upgrade path.
+
+    Helm checks `kubeVersion` at install and upgrade time only. Running workloads are unaffected,
+    but the next `helm upgrade` of the release, and therefore a rollback, fails.
+    """
     for release in facts.releases:
         if not release.kube_version:
             continue
@@ -153,8 +166,8 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
                 code="PAWL-A003",
                 severity=Severity.INFO,
                 subject=subject,
-                message=f"the chart's kubeVersion cannot be read: {error}.",
-                remedy="Ask the chart's maintainer what it goes with.",
+                message=f"the chart's kubeVersion cannot be parsed: {error}.",
+                remedy="Check with the chart's maintainer which Kubernetes versions it supports.",
             )
             continue
         for minor in path[1:]:
@@ -164,10 +177,10 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
                 code="PAWL-A005",
                 severity=Severity.WARNING,
                 subject=subject,
-                message=f"chart {release.chart} {release.version} says kubeVersion "
-                f"{release.kube_version!r}, which leaves out {minor}: the next `helm upgrade` "
-                "of it fails there; what runs goes on.",
-                remedy=f"Move to a chart version that takes {minor} before the hop to it.",
+                message=f"chart {release.chart} {release.version} requires kubeVersion "
+                f"{release.kube_version!r}, which excludes {minor}: running workloads are not "
+                "affected, but the next `helm upgrade` of the release will fail.",
+                remedy=f"Install a chart version that supports {minor} before you upgrade to it.",
                 minor=minor,
             )
             break
@@ -175,18 +188,22 @@ def _charts(facts: InventoryFacts, path: Sequence[str]) -> Iterator[Finding]:
 
 def _corefiles(facts: InventoryFacts, found: Sequence[Client]) -> Iterator[Finding]:
     versions = [c.version for c in found if c.addon == "CoreDNS" and c.version]
-    for held in facts.corefiles:
-        subject = f"ConfigMap {held.namespace}/{held.name}"
+    for config_map in facts.corefiles:
+        subject = f"ConfigMap {config_map.namespace}/{config_map.name}"
         try:
             newest = corefile.shipped().newest
-            now = {c.use: c for c in corefile.changes(held.text, versions[0])} if versions else {}
-            later = corefile.changes(held.text, newest)
-            unknown = corefile.uncovered(held.text)
+            now = (
+                {c.use: c for c in corefile.changes(config_map.text, versions[0])}
+                if versions
+                else {}
+            )
+            later = corefile.changes(config_map.text, newest)
+            unknown = corefile.uncovered(config_map.text)
         except ValueError as error:
             yield Finding(
                 code="PAWL-A006", severity=Severity.WARNING, subject=subject,
-                message=f"the Corefile cannot be read: {error}.",
-                remedy="Fix it; CoreDNS keeps the last good one until it restarts.",
+                message=f"the Corefile cannot be parsed: {error}.",
+                remedy="Fix the Corefile. CoreDNS uses the last valid one only until it restarts.",
             )  # fmt: skip
             continue
         for change in later:
@@ -196,7 +213,7 @@ def _corefiles(facts: InventoryFacts, found: Sequence[Client]) -> Iterator[Findi
                 severity=Severity.WARNING if warns else Severity.INFO,
                 subject=subject,
                 message=f"{change.sentence()}.",
-                remedy=f"Take it out before CoreDNS moves to {change.since} or newer.",
+                remedy=f"Remove the setting before you upgrade CoreDNS to {change.since} or later.",
             )
         if unknown:
             yield Finding(
@@ -208,62 +225,68 @@ def _corefiles(facts: InventoryFacts, found: Sequence[Client]) -> Iterator[Findi
 
 
 def _calls(found: Sequence[Client], path: Sequence[str]) -> Iterator[Finding]:
-    """Find calls of APIs that go away, once for each service account.
+    """Report calls to deprecated APIs, once per service account.
 
-    An audit record names nothing more, so that of many workloads which share one ("default") it is
-    not told which called."""
+    An audit record identifies only the service account. If several workloads share one, such as
+    "default", the caller is unknown.
+    """
     sharing: dict[tuple[str, str], list[Client]] = defaultdict(list)
     for client in found:
         sharing[client.namespace, client.service_account].append(client)
     for (namespace, name), clients in sharing.items():
-        one = len(clients) == 1
-        subject = clients[0].ref if one else f"ServiceAccount {namespace}/{name}"
-        whose = "" if one else f"; it is that of {some([c.ref for c in clients])}"
+        is_single = len(clients) == 1
+        subject = clients[0].ref if is_single else f"ServiceAccount {namespace}/{name}"
+        shared_by = (
+            ""
+            if is_single
+            else f"; the service account is used by {some([c.ref for c in clients])}"
+        )
         for caller in clients[0].callers:
             for api, removed in caller.deprecated:
                 gone = bool(removed) and key(removed) <= key(path[-1])
-                fate = f"which {removed} no longer serves" if removed else "which is deprecated"
+                status = f"which {removed} no longer serves" if removed else "which is deprecated"
                 yield Finding(
                     code="PAWL-A007",
                     severity=Severity.BLOCKER if gone else Severity.WARNING,
                     subject=subject,
-                    message=f"{caller.agent} called {api}, {fate}"
-                    f"{f' (last {caller.last})' if caller.last else ''}{whose}.",
-                    remedy="Move it to a release that uses the replacement before that hop.",
+                    message=f"{caller.agent} called {api}, {status}"
+                    f"{f' (last {caller.last})' if caller.last else ''}{shared_by}.",
+                    remedy="Upgrade the client to a release that uses the replacement API before "
+                    "you upgrade to a Kubernetes version that removes the old API.",
                 )
 
 
 def _roles(
     facts: InventoryFacts, found: Sequence[Client], knowledge: Knowledge, path: Sequence[str]
 ) -> Iterator[Finding]:
-    """Find RBAC rules for API groups of which every version is gone at the target.
+    """Report RBAC rules for resources that the target no longer serves in that API group.
 
-    Rules left over from a client that has moved on are common, so this is a hint.
+    Obsolete rules often remain after a client has migrated, so this finding is only informational.
     """
-    at = key(path[-1])
-    alive: dict[tuple[str, str], bool] = {}
+    target_key = key(path[-1])
+    is_served: dict[tuple[str, str], bool] = {}
     for row in knowledge.apis:
         if row.what != "object" or not row.resource:
             continue
-        live = not row.removed or key(row.removed) > at
+        served = not row.removed or key(row.removed) > target_key
         where = (row.group, row.resource)
-        alive[where] = alive.get(where, False) or live
+        is_served[where] = is_served.get(where, False) or served
     access = rbac.resolve(facts)
     for client in found:
-        named = set()
+        removed_resources = set()
         for grant in access.of.get((client.namespace, client.service_account), ()):
             for group in grant.rule.groups:
                 for resource in grant.rule.resources:
-                    if alive.get((group, resource.partition("/")[0])) is False:
-                        named.add(f"{resource}.{group}")
-        if named:
+                    if is_served.get((group, resource.partition("/")[0])) is False:
+                        removed_resources.add(f"{resource}.{group}")
+        if removed_resources:
             yield Finding(
                 code="PAWL-A008",
                 severity=Severity.INFO,
                 subject=client.ref,
-                message=f"its RBAC names {', '.join(sorted(named))}, which {path[-1]} does not "
-                "serve: it may still want it.",
-                remedy="Look whether its release is current; then take the rule out.",
+                message=f"its RBAC rules refer to {', '.join(sorted(removed_resources))}, which "
+                f"{path[-1]} does not serve; the client may still depend on this API.",
+                remedy="Check that the client is up to date, then remove the RBAC rule.",
             )
 
 
@@ -278,27 +301,28 @@ def _libraries(found: Sequence[Client], path: Sequence[str]) -> Iterator[Finding
                 code="PAWL-A009",
                 severity=Severity.INFO,
                 subject=client.ref,
-                message=f"its program is built with client-go {client.client_go}, {behind} minors "
-                f"older than {path[-1]}: an API that it relies on may be gone.",
-                remedy="Look at its calls (audit log, `pawl scan`), or move it to a newer release.",
+                message=f"its binary is built with client-go {client.client_go}, {behind} minor "
+                f"versions older than {path[-1]}, and may depend on a removed API.",
+                remedy="Check the client's requests in the audit log or with `pawl scan`, or "
+                "upgrade the client.",
             )
 
 
 def _requested(
     facts: InventoryFacts, found: Sequence[Client], path: Sequence[str]
 ) -> Iterator[Finding]:
-    """Find removed APIs that were called and whose caller no audit record names.
+    """Report deprecated APIs that were called by a client that no audit record identifies.
 
-    The workloads that may call them are listed.
+    The finding lists the workloads whose RBAC permissions allow the call.
     """
-    named = {api for c in found for caller in c.callers for api, _ in caller.deprecated}
+    attributed = {api for c in found for caller in c.callers for api, _ in caller.deprecated}
     access = rbac.resolve(facts)
     for api, removed in sorted(set(facts.requested)):
-        if api in named:
+        if api in attributed:
             continue
         group, _, rest = api.partition("/")
         resource = rest.rpartition("/")[2]
-        able = [
+        permitted = [
             c.ref
             for c in found
             if any(
@@ -307,12 +331,17 @@ def _requested(
             )
         ]
         gone = bool(removed) and key(removed) <= key(path[-1])
-        fate = f"which {removed} no longer serves" if removed else "which is deprecated"
-        who = f" Those that may: {', '.join(able[:6])}." if able else ""
+        status = f"which {removed} no longer serves" if removed else "which is deprecated"
+        candidates = (
+            f" Workloads with permission to call it: {', '.join(permitted[:6])}."
+            if permitted
+            else ""
+        )
         yield Finding(
             code="PAWL-A010",
             severity=Severity.WARNING if gone else Severity.INFO,
             subject=api,
-            message=f"an API server was asked for {api}, {fate}; its metric names no client.{who}",
-            remedy="Turn on the audit log (level Metadata) for a day to learn who it is.",
+            message=f"an API server received requests for {api}, {status}; the metric does not "
+            f"identify the client.{candidates}",
+            remedy="Enable audit logging at the Metadata level for a day to identify the client.",
         )

@@ -1,11 +1,14 @@
-"""Which service account may do what, by RBAC's own rules.
+"""Resolve the RBAC permissions of each service account.
 
-As the authorizer of the API server has it (kubernetes/kubernetes plugin/pkg/auth/authorizer/rbac):
-a RoleBinding gives its role's rules in its own namespace, also when the role is a ClusterRole; a
-subject ServiceAccount without a namespace is of the binding's; a service account is also the user
-`system:serviceaccount:NS:NAME` and a member of the groups `system:serviceaccounts`,
-`system:serviceaccounts:NS` and `system:authenticated`. What the API server itself binds to all
-(discovery, its own version) says nothing about a workload and is left out.
+The rules follow the API server's authorizer (kubernetes/kubernetes
+plugin/pkg/auth/authorizer/rbac):
+- A RoleBinding grants its role's rules in the binding's namespace, even for a ClusterRole.
+- A ServiceAccount subject without a namespace is in the binding's namespace.
+- A service account is also the user `system:serviceaccount:NS:NAME` and a member of the groups
+  `system:serviceaccounts`, `system:serviceaccounts:NS` and `system:authenticated`.
+
+The API server's default bindings, such as those for discovery and the version endpoint, are ignored
+because they are not specific to a workload.
 """
 
 from __future__ import annotations
@@ -21,12 +24,11 @@ PREFIX = "system:serviceaccount:"
 EVERYONE = "system:serviceaccounts"
 EVERYONE_AUTHENTICATED = "system:authenticated"
 Account = tuple[str, str]
-"""(namespace, name) of a service account."""
+"""The (namespace, name) of a service account."""
 
 
 class Grant(msgspec.Struct, frozen=True, kw_only=True):
-    """A rule and where it holds: `namespace` "" is the whole cluster. `through` names the
-    binding."""
+    """An RBAC rule granted in `namespace` ("" for cluster-wide) by the binding `through`."""
 
     namespace: str
     rule: Rule
@@ -34,9 +36,14 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Access(msgspec.Struct, frozen=True, kw_only=True):
-    """`of` maps a service account to its own grants; `everyone` holds what all of them have beyond
-    the defaults, `per_namespace` what all of one namespace have. `dangling` are bindings to a role
-    that does not exist: they give nothing now, and something once it appears."""
+    """The RBAC permissions of all service accounts in a cluster.
+
+    Attributes:
+        of: The permissions granted to each individual service account.
+        everyone: The permissions granted to all service accounts, excluding the defaults.
+        per_namespace: The permissions granted to all service accounts in a namespace.
+        dangling: Bindings to roles that do not exist. They take effect if the role is created.
+    """
 
     of: dict[Account, tuple[Grant, ...]]
     everyone: tuple[Grant, ...]
@@ -49,8 +56,9 @@ class Access(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def resolve(facts: InventoryFacts) -> Access:
+    """Resolve the cluster's roles and bindings to the permissions of each service account."""
     roles = {(r.namespace, r.name): r for r in facts.roles}
-    of: dict[Account, list[Grant]] = defaultdict(list)
+    by_account: dict[Account, list[Grant]] = defaultdict(list)
     per_namespace: dict[str, list[Grant]] = defaultdict(list)
     everyone: list[Grant] = []
     dangling: list[str] = []
@@ -58,29 +66,29 @@ def resolve(facts: InventoryFacts) -> Access:
         if binding.default:
             continue
         rules = _rules(binding, roles)
-        through = _ref(binding)
+        binding_ref = _ref(binding)
         if rules is None:
             dangling.append(
-                f"{through} names {binding.role_kind} {binding.role}, which is not there"
+                f"{binding_ref} refers to {binding.role_kind} {binding.role}, which does not exist"
             )
             continue
         for subject in binding.subjects:
             match subject.kind:
                 case "ServiceAccount":
-                    space = subject.namespace or binding.namespace
-                    of[space, subject.name] += _grants(binding, rules, through)
+                    namespace = subject.namespace or binding.namespace
+                    by_account[namespace, subject.name] += _grants(binding, rules, binding_ref)
                 case "User" if subject.name.startswith(PREFIX):
-                    space, _, name = subject.name.removeprefix(PREFIX).partition(":")
-                    of[space, name] += _grants(binding, rules, through)
+                    namespace, _, name = subject.name.removeprefix(PREFIX).partition(":")
+                    by_account[namespace, name] += _grants(binding, rules, binding_ref)
                 case "Group" if subject.name in (EVERYONE, EVERYONE_AUTHENTICATED):
-                    everyone += _grants(binding, rules, through)
+                    everyone += _grants(binding, rules, binding_ref)
                 case "Group" if subject.name.startswith(f"{EVERYONE}:"):
-                    space = subject.name.removeprefix(f"{EVERYONE}:")
-                    per_namespace[space] += _grants(binding, rules, through)
+                    namespace = subject.name.removeprefix(f"{EVERYONE}:")
+                    per_namespace[namespace] += _grants(binding, rules, binding_ref)
     return Access(
-        of={account: tuple(grants) for account, grants in of.items()},
+        of={account: tuple(grants) for account, grants in by_account.items()},
         everyone=tuple(everyone),
-        per_namespace={space: tuple(grants) for space, grants in per_namespace.items()},
+        per_namespace={namespace: tuple(grants) for namespace, grants in per_namespace.items()},
         dangling=tuple(sorted(dangling)),
     )
 
@@ -97,26 +105,26 @@ def _ref(binding: Binding) -> str:
 
 def _rules(binding: Binding, roles: dict[tuple[str, str], Role]) -> tuple[Rule, ...] | None:
     """Return the rules of the bound role, None if there is no such role."""
-    space = binding.namespace if binding.role_kind == "Role" else ""
-    role = roles.get((space, binding.role))
+    namespace = binding.namespace if binding.role_kind == "Role" else ""
+    role = roles.get((namespace, binding.role))
     if role is None:
         return None
     rules = dict.fromkeys(role.rules)
-    for wanted in role.aggregates:
+    for selector in role.aggregates:
         for other in roles.values():
-            if not other.namespace and wanted.items() <= other.labels.items():
+            if not other.namespace and selector.items() <= other.labels.items():
                 rules.update(dict.fromkeys(other.rules))
     return tuple(rules)
 
 
 def words(grants: Iterable[Grant]) -> str:
-    """Return the grants in a few words: "get, list pods; all secrets in web (+3 more)"."""
-    own = list(dict.fromkeys(grants))
-    if any(_all(g.rule) and not g.namespace for g in own):
+    """Summarize RBAC permissions, as in "get, list pods; all secrets in web (+3 more)"."""
+    unique = list(dict.fromkeys(grants))
+    if any(_all(g.rule) and not g.namespace for g in unique):
         return "everything (cluster-admin)"
-    said = dict.fromkeys(_words(g) for g in own)
-    shown = list(said)[:4]
-    more = len(said) - len(shown)
+    descriptions = dict.fromkeys(_words(g) for g in unique)
+    shown = list(descriptions)[:4]
+    more = len(descriptions) - len(shown)
     return "; ".join(shown) + (f" (+{more} more)" if more else "")
 
 
@@ -129,9 +137,9 @@ def _words(grant: Grant) -> str:
     verbs = "all" if "*" in rule.verbs else ", ".join(rule.verbs)
     if rule.urls:
         return f"{verbs} {', '.join(rule.urls)}"
-    of = [g for g in rule.groups if g]
+    groups = [g for g in rule.groups if g]
     resources = "all resources" if "*" in rule.resources else ", ".join(rule.resources)
-    where = f" of {', '.join(of)}" if of and "*" not in of else ""
+    where = f" of {', '.join(groups)}" if groups and "*" not in groups else ""
     names = f" named {', '.join(rule.names)}" if rule.names else ""
-    space = f" in {grant.namespace}" if grant.namespace else ""
-    return f"{verbs} {resources}{where}{names}{space}"
+    namespace = f" in {grant.namespace}" if grant.namespace else ""
+    return f"{verbs} {resources}{where}{names}{namespace}"

@@ -1,4 +1,7 @@
-"""The inventory as rows, CSV, Markdown and one self-contained page. JSON is the struct itself."""
+"""Render the inventory as table rows, CSV, Markdown or a self-contained HTML page.
+
+JSON output serializes the `Inventory` struct directly.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ CSV_COLUMNS = (
 
 
 def row(client: Client) -> dict[str, str]:
-    """One line of the table for people."""
+    """Return a client's row in the terminal table, by column name."""
     return {
         "workload": client.ref,
         "owner": client.owner or "?",
@@ -38,22 +41,22 @@ def row(client: Client) -> dict[str, str]:
 
 
 def verdicts(client: Client) -> str:
-    """ "1.36 supported, 1.37 untested"."""
+    """Format an add-on's verdict for each hop, as in "1.36 supported, 1.37 untested"."""
     return ", ".join(f"{hop.minor} {hop.verdict}" for hop in client.hops)
 
 
 def moves(client: Client) -> str:
-    """ "1.21 before 1.36"."""
+    """Format the recommended add-on upgrades, as in "1.21 before 1.36"."""
     return ", ".join(f"{h.move_to} {h.when} {h.minor}" for h in client.hops if h.move_to)
 
 
 def summary(inventory: Inventory) -> str:
     found = inventory.clients
     addons = sum(bool(c.addon) for c in found)
-    nobody = sum(not c.owner for c in found)
+    unowned = sum(not c.owner for c in found)
     hops = " -> ".join(inventory.path)
     return (
-        f"{counted(len(found), 'client')} of the API ({addons} known add-ons, {nobody} without "
+        f"{counted(len(found), 'client')} of the API ({addons} known add-ons, {unowned} without "
         "an owner), "
         f"{counted(len(inventory.outside), 'caller')} from outside; hops {hops}; "
         f"{counted(len(inventory.findings), 'finding')}, "
@@ -62,7 +65,7 @@ def summary(inventory: Inventory) -> str:
 
 
 def as_csv(inventory: Inventory) -> str:
-    """One line for each client; lists are joined by "; "."""
+    """Render the inventory as CSV with one row per client. Lists are joined with "; "."""
     out = io.StringIO()
     writer = csv.DictWriter(out, CSV_COLUMNS, lineterminator="\n")
     writer.writeheader()
@@ -85,32 +88,32 @@ def as_csv(inventory: Inventory) -> str:
 
 
 def _safe(value: str) -> str:
-    """Quote a cell that a spreadsheet would take for a formula: user agents come from clients."""
+    """Escape a cell that a spreadsheet would run as a formula. User agents are untrusted input."""
     return f"'{value}" if value[:1] in ("=", "+", "-", "@", "\t", "\r") else value
 
 
 Section = tuple[str, tuple[str, ...], list[tuple[str, ...]]]
-"""A title, column heads, and rows of plain text."""
+"""A report section: its title, column headings and plain-text rows."""
 
 
 def sections(inventory: Inventory) -> list[Section]:
-    """Return the parts of the page in order, without empty ones."""
+    """Return the non-empty sections of the inventory report in display order."""
     parts: list[Section] = [
         (
             "Findings",
-            ("Severity", "Code", "What", "Why", "Do"),
+            ("Severity", "Code", "Subject", "Problem", "Remedy"),
             [_finding(f) for f in inventory.findings],
         ),
-        ("Questions to owners", ("Question",), [(q,) for q in inventory.questions]),
+        ("Questions for owners", ("Question",), [(q,) for q in inventory.questions]),
         (
             "Clients",
-            ("Workload", "Owner", "Version", "Chart", "client-go", "Seen", "May", "Hops", "Move",
-             "CRDs"),
+            ("Workload", "Owner", "Version", "Chart", "client-go", "Detected by", "Permissions",
+             "Compatibility", "Upgrade to", "CRDs"),
             [_client(c) for c in inventory.clients],
         ),
         (
-            "Hops of known add-ons",
-            ("Workload", "Hop", "Runs", "Verdict", "Why", "Source"),
+            "Add-on compatibility",
+            ("Workload", "Hop", "Version", "Verdict", "Reason", "Source"),
             [
                 (c.ref, f"{h.start} to {h.minor}", h.version or "?", h.verdict, h.why,
                  f"{h.source}, {h.as_of}" if h.source else "-")
@@ -123,16 +126,16 @@ def sections(inventory: Inventory) -> list[Section]:
             ("User", "Agent", "Calls", "Last", "Deprecated APIs"),
             [_caller(c) for c in inventory.outside],
         ),
-        ("CRDs that nobody here owns", ("CRD",), [(name,) for name in inventory.orphans]),
-        ("Not read", ("Source", "Why"), [(u.source, u.why) for u in inventory.unread]),
+        ("CRDs without an owner", ("CRD",), [(name,) for name in inventory.orphans]),
+        ("Not read", ("Source", "Reason"), [(u.source, u.why) for u in inventory.unread]),
         ("Notes", ("Note",), [(note,) for note in inventory.notes]),
     ]  # fmt: skip
     return [part for part in parts if part[2]]
 
 
 def _finding(f: Finding) -> tuple[str, ...]:
-    do = f"{f.remedy} ({f.waived})" if f.waived else f.remedy
-    return (str(f.severity), f.code, f.subject, f.message, do)
+    remedy = f"{f.remedy} ({f.waived})" if f.waived else f.remedy
+    return (str(f.severity), f.code, f.subject, f.message, remedy)
 
 
 def _client(c: Client) -> tuple[str, ...]:
@@ -151,12 +154,12 @@ def _client(c: Client) -> tuple[str, ...]:
 
 
 def _caller(c: Call) -> tuple[str, ...]:
-    apis = ", ".join(f"{api} (gone in {removed})" for api, removed in c.deprecated)
+    apis = ", ".join(f"{api} (removed in {removed})" for api, removed in c.deprecated)
     return (c.user, c.agent, str(c.count), c.last or "-", apis or "-")
 
 
 def markdown(inventory: Inventory) -> str:
-    out = ["# What depends on the Kubernetes API", "", summary(inventory) + ".", ""]
+    out = ["# Kubernetes API clients and add-ons", "", summary(inventory) + ".", ""]
     for title, heads, rows in sections(inventory):
         out += [f"## {title}", "", _line(heads), "|" + "---|" * len(heads)]
         out += [_line(cells) for cells in rows]
@@ -179,5 +182,5 @@ def page(inventory: Inventory) -> str:
     parts = [
         card(title, table(heads, rows, marked=_WORDS)) for title, heads, rows in sections(inventory)
     ]
-    said = f'<p class="meta">{escape(summary(inventory))}.</p>'
-    return whole_page("What depends on the Kubernetes API", said + "".join(parts), STYLE)
+    intro = f'<p class="meta">{escape(summary(inventory))}.</p>'
+    return whole_page("Kubernetes API clients and add-ons", intro + "".join(parts), STYLE)

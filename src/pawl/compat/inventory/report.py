@@ -1,4 +1,4 @@
-"""The inventory: one row for each workload that may or does call the Kubernetes API."""
+"""The inventory report: one row per workload that calls, or may call, the Kubernetes API."""
 
 from __future__ import annotations
 
@@ -15,12 +15,20 @@ Seen = Literal["rbac", "audit", "add-on"]
 
 
 class Client(msgspec.Struct, frozen=True, kw_only=True):
-    """A workload. `seen` says why it is listed; `access` is its RBAC in a few words, and `bindings`
-    what gives it. `token`: whether its pods get one (None: not said, so by default yes).
+    """A workload that is a Kubernetes API client or a known add-on.
 
-    `version` is of its first image, the chart's app version or the label, in this order; `chart` is
-    "name version". `client_go` is the release of client-go in its program, `client_minor` the
-    Kubernetes minor of that; "" when no program was read. `crds` are those it owns.
+    Attributes:
+        seen: The evidence for listing the workload.
+        version: The version from its first image, the chart's appVersion or its version label, in
+            that order of preference.
+        chart: Its Helm chart, as "name version".
+        access: A summary of its RBAC permissions.
+        bindings: The role bindings that grant those permissions.
+        token: Whether its pods get a service account token. None means unset, which defaults to
+            true.
+        client_go: The client-go version in its binary, or "" if the binary was not inspected.
+        client_minor: The Kubernetes minor version that corresponds to `client_go`.
+        crds: The CRDs that it owns.
     """
 
     kind: str
@@ -53,8 +61,13 @@ class Client(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
-    """The whole answer. `path` are the minors, the running one first; `outside` are callers whose
-    user is no workload here (people, CI, kubelets); `orphans` CRDs that nobody here owns."""
+    """The inventory of a cluster's API clients and add-ons, with findings for an upgrade.
+
+    Attributes:
+        path: The minor versions of the upgrade, starting with the current one.
+        outside: Callers that are not workloads in the cluster, such as users, CI jobs and kubelets.
+        orphans: CRDs that could not be attributed to a workload.
+    """
 
     schema: int = 1
     server: str
@@ -70,7 +83,7 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        """2 blockers, 3 something was not read, 1 warnings, 0: in this order."""
+        """The exit code, by precedence: 2 blockers, 3 unreadable sources, 1 warnings, 0 clean."""
         found = {f.counts for f in self.findings}
         if Severity.BLOCKER in found:
             return 2

@@ -1,8 +1,8 @@
-"""`pawl lint`, the pure part: a cheap look at bytes, rules over what was parsed, reports.
+"""The logic of `pawl lint` without I/O: a fast prefilter, the lint rules, and report formats.
 
-    bytes ──glance──> nothing to say (most documents end here)
+    bytes ──peek──> no rule can match (most documents stop here)
               │
-              └──> parse (adapters) ──> Node tree ──judge──> findings ──waive──> report ──render
+              └──> parse (adapters) ──> Node tree ──rules──> findings ──waive──> report ──render
 
-Reading files and YAML is done by `pawl.compat.adapters.manifests`.
+`pawl.compat.adapters.manifests` reads the files and parses the YAML.
 """

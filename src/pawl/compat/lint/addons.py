@@ -1,6 +1,7 @@
-"""Custom resources of add-ons, in versions that a newer release of the add-on does not serve.
+"""Detect custom resources in API versions that newer releases of their add-on do not serve.
 
-Which release runs is not told by a manifest, and Kubernetes' minor does not matter: a warning.
+These findings are warnings, because a manifest does not show which add-on release is installed.
+They do not depend on the Kubernetes version.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ class Addons:
             yield about.finding(
                 "addon-api-removed",
                 Severity.WARNING,
-                f"{row.addon} does not serve {row.api} {about.kind} from {row.release} on; use "
-                f"{row.to}, and compare the fields by hand",
+                f"{row.addon} {row.release} and later do not serve {row.api} {about.kind}; use "
+                f"{row.to}, and compare the fields manually",
                 replacement=row.to,
                 change="fields",
             )

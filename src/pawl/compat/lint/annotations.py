@@ -1,4 +1,4 @@
-"""Annotations that mean nothing any more, where the field that took their place is not given."""
+"""Detect annotations that Kubernetes now ignores, on objects that lack the replacement field."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from pawl.model.findings import Severity
 
 
 class _Ignored(NamedTuple):
-    """From `minor` on nothing reads the annotation: `harm`, unless the spec has `instead`."""
+    """An annotation that Kubernetes ignores as of version `minor`.
+
+    `harm` describes the consequence if the spec does not set the replacement field `instead`.
+    """
 
     annotation: str
     minor: str
@@ -27,11 +30,14 @@ _OF_PODS = (
     _Ignored("scheduler.alpha.kubernetes.io/critical-pod", "1.16", "priorityClassName",
              "the pod is evicted like any other"),
     _Ignored("security.alpha.kubernetes.io/sysctls", "1.11", "securityContext.sysctls",
-             "they are not set"),
+             "the sysctls are not set"),
     _Ignored("security.alpha.kubernetes.io/unsafe-sysctls", "1.11", "securityContext.sysctls",
-             "they are not set"),
+             "the sysctls are not set"),
 )  # fmt: skip
-"""pkg/api/pod/warnings.go of v1.37.0; for seccomp also kubernetes/kubernetes#114947."""
+"""Ignored pod annotations.
+
+Source: pkg/api/pod/warnings.go in v1.37.0, and kubernetes/kubernetes#114947 for seccomp.
+"""
 
 _OF_CONTAINERS = "container.seccomp.security.alpha.kubernetes.io/"
 _CONTAINERS = ("initContainers[]", "containers[]", "ephemeralContainers[]")
@@ -40,7 +46,11 @@ _OF_SERVICES = (
     _Ignored("service.alpha.kubernetes.io/tolerate-unready-endpoints", "1.24",
              "publishNotReadyAddresses", "pods that are not ready get no connections"),
 )  # fmt: skip
-"""pkg/controller/endpoint/endpoints_controller.go reads it in v1.23.0, and nothing in v1.24.0."""
+"""Ignored Service annotations.
+
+pkg/controller/endpoint/endpoints_controller.go reads this annotation in v1.23.0, but no code reads
+it in v1.24.0.
+"""
 
 _TEMPLATES = ("", "spec.template", "spec.jobTemplate.spec.template", "template")
 _WORDS = tuple(
@@ -73,13 +83,18 @@ class Annotations:
         annotations, spec = holder.get("metadata", "annotations"), holder.get("spec")
         for row in rows if annotations else ():
             node = annotations.get(row.annotation) if annotations else None
-            there = spec and any(n.value is not None for n in reach(spec, row.instead))
-            if node and node.value is not None and not there and key(row.minor) <= self._at:
+            has_replacement = spec and any(n.value is not None for n in reach(spec, row.instead))
+            if (
+                node
+                and node.value is not None
+                and not has_replacement
+                and key(row.minor) <= self._at
+            ):
                 yield about.finding(
                     "annotation-ignored",
                     Severity.WARNING,
-                    f"the annotation {row.annotation} is ignored from {row.minor} on: {row.harm}; "
-                    f"use spec.{row.instead}",
+                    f"the annotation {row.annotation} is ignored in {row.minor} and later: "
+                    f"{row.harm}; use spec.{row.instead}",
                     minor=row.minor,
                     line=node.line,
                     change="fields",
@@ -87,7 +102,7 @@ class Annotations:
 
 
 def _each_container(spec: Node) -> Iterator[_Ignored]:
-    """Yield a container's own annotation, unless container or pod sets the field."""
+    """Yield a seccomp annotation entry for each container that does not set seccompProfile."""
     for container in (found for path in _CONTAINERS for found in reach(spec, path)):
         if not container.get("securityContext", "seccompProfile"):
             name = container.text("name")

@@ -1,7 +1,7 @@
-"""Kubernetes' own components in manifests: the flags that a pod starts them with, and their
-configuration files. One flag or gate that is gone, and the component does not start.
+"""Check the flags and configuration files of Kubernetes components in manifests.
 
-The rules are those of `pawl.compat.inuse`, which judge the files of hosts.
+A single removed flag or feature gate prevents a component from starting. The rules are shared with
+`pawl.compat.inuse`, which checks the files on hosts.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _CONFIGURES = {
     "AdmissionConfiguration": ("kube-apiserver", "admission"),
     "ClusterConfiguration": ("kubeadm", "config"),
 }
-"""Kind of a configuration with gates or plugins -> the component that reads it, and as what."""
+"""The (component, role) for each configuration kind that can set feature gates or plugins."""
 
 _EXTRA = {
     "apiServer.extraArgs": "kube-apiserver",
@@ -32,8 +32,10 @@ _EXTRA = {
     "scheduler.extraArgs": "kube-scheduler",
     "nodeRegistration.kubeletExtraArgs": "kubelet",
 }
-"""Where a kubeadm configuration holds flags of other components: as a map, or from v1beta4 on as a
-list of names and values."""
+"""The kubeadm configuration fields that contain flags for other components.
+
+The flags are a map, or a list of names and values in v1beta4 and later.
+"""
 
 _KUBEADM = ("ClusterConfiguration", "InitConfiguration", "JoinConfiguration")
 
@@ -47,7 +49,7 @@ RULES = {
     "PAWL-U004": "plugin-removed",
     "PAWL-U006": "flag-removed",
 }
-"""Code of a plan's finding -> the name of the same in lint."""
+"""The lint rule name that corresponds to each plan finding code."""
 
 
 class Components:
@@ -61,14 +63,14 @@ class Components:
 
     @property
     def matter(self) -> frozenset[str]:
-        """The apiVersions of configuration files that are not read any more, or hold gates."""
+        """The apiVersions of configuration files that are removed or can set feature gates."""
         rows = [r for r in self._knowledge.configurations if r.kind in (*_CONFIGURES, *_KUBEADM)]
         return frozenset(
             (*(api for api, _ in self._gone), *(f"{r.group}/{r.version}" for r in rows))
         )
 
     def may(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Return whether the object may configure or start a component of Kubernetes."""
+        """Return whether the object may configure or start a Kubernetes component."""
         if kind in _CONFIGURES or kind in _KUBEADM or (api_version, kind) in self._gone:
             return True
         if (api_version, kind) == ("v1", "Config"):
@@ -84,7 +86,7 @@ class Components:
             for node in reach(about.node, "users[].user.exec.apiVersion"):
                 if removed := self._gone.get((str(node.value), "ExecCredential")):
                     yield self._unread(
-                        about, removed, "kubectl and all clients refuse it", node.line
+                        about, removed, "kubectl and all other clients reject it", node.line
                     )
         flags = [*_started(about.node)]
         if about.kind in _KUBEADM:
@@ -101,7 +103,8 @@ class Components:
         return about.finding(
             "configuration-removed",
             Severity.BLOCKER,
-            f"{name} is not read from {row.removed} on: {harm}{f'; write {best}' * bool(best)}",
+            f"{name} is not supported in {row.removed} and later: {harm}"
+            + (f"; use {best}" if best else ""),
             minor=row.removed,
             line=line,
             replacement=best.partition(" ")[0],
@@ -110,7 +113,7 @@ class Components:
     def _judged(
         self, about: ObjectInfo, starts: list[Started], configures: tuple[str, str] | None
     ) -> Iterator[LintFinding]:
-        from pawl.compat.inuse import removed  # few manifests need the tables of gates and flags
+        from pawl.compat.inuse import removed  # imported lazily; few manifests need it
         from pawl.compat.inuse.documents import document
         from pawl.compat.inuse.facts import HostUse
         from pawl.compat.inuse.units import flags_of
@@ -134,7 +137,7 @@ class Components:
 
 
 Started = tuple[str, list[tuple[str, int]]]
-"""A component and the words that it is started with, each with its line."""
+"""A component's name and its command-line arguments, each with its line number."""
 
 
 def _started(node: Node) -> Iterator[Started]:

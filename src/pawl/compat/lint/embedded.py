@@ -1,5 +1,7 @@
-"""What stands inside an object: extra objects of a chart's values, a component's configuration in a
-ConfigMap, a manifest that an operator is to apply. Whoever reads it takes each for an object.
+"""Find Kubernetes objects that are embedded in other objects.
+
+Examples are extra objects in Helm values, a component configuration in a ConfigMap, and a manifest
+that an operator applies. Their consumers treat them as regular objects.
 """
 
 from __future__ import annotations
@@ -13,20 +15,24 @@ from dataclasses import dataclass
 from pawl.compat.lint.node import Node
 
 Read = Callable[[Node], Iterable[Node]]
-"""Makes the documents of a text: none where it is no YAML."""
+"""A function that parses a string node into YAML documents, or returns none if it is not YAML."""
 
 _OWN = frozenset(("metadata", "status", "apiVersion", "kind"))
-"""What an object remembers of itself (managedFields, what was last applied) is no use of it."""
+"""Fields that are not searched. managedFields and last-applied copies are not real API usage."""
 _DEEPEST = 3
-"""Texts within texts, such as a ConfigMap in the values of a release in a ConfigMap."""
+"""The nesting limit for embedded YAML, such as a ConfigMap in Helm values in a ConfigMap."""
 _OWN_KEY = re.compile(rb"""^[ \t]*["']?apiVersion|"apiVersion\"""", re.M)
 _NAMES = re.compile(rb"apiVersion\\*[\"']?\s*:\s*\\*[\"']?([\w./-]+)")
 
 
 @dataclass(frozen=True, slots=True)
 class EmbeddedObject:
-    """`path` is where the object stands ("data.config.conf"); `at` the line of all of it when it is
-    part of a text without lines of its own, else 0."""
+    """A Kubernetes object that is embedded in another object.
+
+    Attributes:
+        path: The field that contains the object, such as "data.config.conf".
+        at: The line to report if the object is in a string without its own line numbers, else 0.
+    """
 
     node: Node
     path: str
@@ -34,9 +40,10 @@ class EmbeddedObject:
 
 
 def names(kind: str, text: bytes) -> frozenset[bytes]:
-    """Return the apiVersions in the bytes of an object, at any depth.
+    """Return the apiVersions that appear anywhere in an object's bytes.
 
-    Return none if there is only its own; an item of a typed list has not even that.
+    The result is empty if the only apiVersion is the object's own. An item of a typed List has no
+    apiVersion of its own.
     """
     count = text.count(b"apiVersion")
     if not count or kind == "CustomResourceDefinition" or (count == 1 and _OWN_KEY.search(text)):
@@ -45,9 +52,9 @@ def names(kind: str, text: bytes) -> frozenset[bytes]:
 
 
 def objects(node: Node, read: Read, depth: int = 0) -> Iterator[EmbeddedObject]:
-    """Every object inside one. A mapping that only names an object (a scaleTargetRef) is none."""
+    """Yield the objects embedded in an object, ignoring references such as scaleTargetRef."""
     if node.text("kind") == "CustomResourceDefinition":
-        return  # it describes objects
+        return  # a CRD only describes objects
     secret = node.text("kind") == "Secret"
     todo = [(child, name) for name, child in _parts(node) if name not in _OWN]
     seen: set[int] = set()
@@ -60,10 +67,12 @@ def objects(node: Node, read: Read, depth: int = 0) -> Iterator[EmbeddedObject]:
             text = _decoded(here) if secret and path.startswith("data.") else here
             yield from _written(text, path, read, depth)
             continue
-        own = _OWN if _is_object(here) else frozenset[str]()
-        if own:
+        skipped = _OWN if _is_object(here) else frozenset[str]()
+        if skipped:
             yield EmbeddedObject(here, path)
-        todo += [(c, f"{path}.{n}".replace(".[]", "[]")) for n, c in _parts(here) if n not in own]
+        todo += [
+            (c, f"{path}.{n}".replace(".[]", "[]")) for n, c in _parts(here) if n not in skipped
+        ]
 
 
 def _written(text: Node, path: str, read: Read, depth: int) -> Iterator[EmbeddedObject]:
@@ -85,7 +94,7 @@ def _is_object(node: Node) -> bool:
 
 
 def _parts(node: Node) -> list[tuple[str, Node]]:
-    """Return the named parts of a node, the last one first; those of a list are all "[]"."""
+    """Return a node's (key, child) pairs in reverse order, with the key "[]" for list items."""
     if isinstance(node.value, dict):
         return list(node.value.items())[::-1]
     return [("[]", item) for item in node.items()[::-1]]

@@ -1,4 +1,4 @@
-"""Fields that went away, or must be given, while their kind stayed."""
+"""Detect fields that were removed or became required in an API that is still served."""
 
 from __future__ import annotations
 
@@ -14,8 +14,11 @@ from pawl.compat.lint.object_info import ObjectInfo
 from pawl.model.findings import Severity
 
 _SIBLINGS = {b"pathType": b"backend"}
-"""A key that every item of the same list must have, exactly once: when the required one is written
-at least as often, no item can lack it. Without it each Ingress would have to be parsed."""
+"""For each required field, a sibling key that every item of the same list has exactly once.
+
+If the required field appears at least as often as its sibling, no item lacks it. This shortcut
+avoids parsing every Ingress.
+"""
 
 _Row = tuple[bytes, str, FieldChange]
 
@@ -32,9 +35,9 @@ class Fields:
         for kind, paths in change.where.items():
             for path in paths:
                 if path.startswith("status") or "managedFields" in path or path.endswith(".Raw"):
-                    continue  # the controller's or the API server's own
+                    continue  # set by a controller or the API server
                 if change.change == "required" and "." not in path:
-                    continue  # without its spec an object was always refused: it is a part of one
+                    continue  # an object without a spec was never valid, so it must be a patch
                 row = (change.field.encode(), path, change)
                 if kind == "*":
                     self._everywhere.append(row)
@@ -43,7 +46,7 @@ class Fields:
                     self._of[f"{group}/{version}" if group else version, name].append(row)
 
     def may(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Whether the bytes can hold a field that went away, or lack one that they must have."""
+        """Return whether the bytes may contain a removed field or lack a required field."""
         for word, path, change in self._of.get((api_version, kind), ()):
             gone = change.change == "removed"
             if _may_have(path, word, text) if gone else _may_lack(path, word, text):
@@ -53,7 +56,7 @@ class Fields:
         )
 
     def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
-        """None for an object inside another: who fills it in is not known."""
+        """Yield field findings. Embedded objects are skipped, as their consumer may add fields."""
         if about.inside:
             return
         of_kind = self._of.get((about.api_version, about.kind), [])
@@ -65,7 +68,7 @@ class Fields:
 
 
 def _gone(about: ObjectInfo, path: str, change: FieldChange) -> Iterator[LintFinding]:
-    """Also where it is null: strict validation refuses the name alone (sigs.k8s.io/json)."""
+    """Report a removed field even if it is null, as strict validation does (sigs.k8s.io/json)."""
     for node in reach(about.node, path):
         yield about.finding(
             "field-removed",
@@ -74,7 +77,7 @@ def _gone(about: ObjectInfo, path: str, change: FieldChange) -> Iterator[LintFin
             minor=change.minor,
             line=node.line,
             change="fields",
-            fields=(f"{path} is gone",),
+            fields=(f"{path} was removed",),
         )
 
 
@@ -87,7 +90,7 @@ def _missing(about: ObjectInfo, path: str, change: FieldChange) -> Iterator[Lint
                 yield about.finding(
                     "field-required",
                     Severity.WARNING,
-                    f"{path} must be given from {change.minor} on",
+                    f"{path} is required in {change.minor} and later",
                     minor=change.minor,
                     line=node.line,
                     change="fields",
@@ -96,7 +99,7 @@ def _missing(about: ObjectInfo, path: str, change: FieldChange) -> Iterator[Lint
 
 
 def named(word: bytes, text: bytes) -> bool:
-    """Whether a key is written somewhere in the bytes: bare, quoted, or before a spaced colon."""
+    """Return whether the bytes may contain a key: unquoted, quoted or followed by " :"."""
     return word in text and (
         word + b":" in text
         or word + b'"' in text
@@ -107,13 +110,16 @@ def named(word: bytes, text: bytes) -> bool:
 
 
 def _may_have(path: str, word: bytes, text: bytes) -> bool:
-    """Whether a removed field may be there: its key and those of all its parents are written."""
+    """Return whether the bytes contain the keys of a field and of all its parents."""
     return named(word, text) and all(named(part, text) for part in _parents(path))
 
 
 def _may_lack(path: str, word: bytes, text: bytes) -> bool:
-    """Whether a required field may be missing, by the bytes: every parent is named, and the field
-    is not, or is null, or its parent is a list, of which one item may have it and another not."""
+    """Return whether a required field may be missing, without parsing the document.
+
+    All parent keys must be present. In addition, the field must be absent or null, or be inside a
+    list, where only some items may have it.
+    """
     if not all(named(part, text) for part in _parents(path)):
         return False
     if word not in text:

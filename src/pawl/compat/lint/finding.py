@@ -1,4 +1,4 @@
-"""What lint has to say: findings, what was not read, and the exit code of both."""
+"""Lint results: findings, unreadable inputs and the resulting exit code."""
 
 from __future__ import annotations
 
@@ -13,14 +13,18 @@ Grade = Literal["", "proven", "likely", "stale"]
 
 
 class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
-    """One thing in one document that breaks, or will.
+    """A current or upcoming incompatibility in one Kubernetes object.
 
-    `minor` is where it breaks. `change` says what a person must do: "version" (the apiVersion
-    alone is enough), "fields" (fields too, listed in `fields`), "none" (nothing takes its place)
-    or "other". `fixable`: `--fix` can do it. `waived` holds the waiver's sentence: such a finding
-    is never hidden, only not counted. `line` is 0 where there are no lines (a live object).
-    `grade` is how good the evidence of a live cluster is ("" for a manifest), `evidence` what it
-    is, one sentence each.
+    Attributes:
+        line: The line number, or 0 for an object in a live cluster.
+        minor: The minor version in which the object stops working.
+        change: The required change: "version" (only the apiVersion), "fields" (also the fields
+            listed in `fields`), "none" (there is no replacement) or "other".
+        fixable: Whether `--fix` can make the change.
+        waived: A description of the waiver, if any. A waived finding is still shown, but does not
+            count at its full severity.
+        grade: The strength of the evidence from a live cluster, or "" for a manifest.
+        evidence: The supporting evidence, one sentence per item.
     """
 
     rule: str
@@ -62,8 +66,10 @@ class LintFinding(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class NotRead(msgspec.Struct, frozen=True, kw_only=True):
-    """A file or document that could not be judged. `why` is a sentence, `waived` that of a waiver:
-    then it counts as a warning."""
+    """A file or document that could not be checked, with the reason in `why`.
+
+    If `waived` describes a waiver, the entry counts only as a warning.
+    """
 
     path: str
     line: int = 0
@@ -72,12 +78,14 @@ class NotRead(msgspec.Struct, frozen=True, kw_only=True):
 
 
 LONG = 20
-"""Findings from which on a report has a summary."""
+"""A report includes a summary if it has more than this many findings."""
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """The whole answer for one target minor. `scope` says what was looked at, where that is not
-    a number of files."""
+    """The lint results for one target minor version.
+
+    `scope` describes the checked input if it is not a set of files.
+    """
 
     schema: int = 1
     tool: str = "pawl lint"
@@ -93,7 +101,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        """2 blockers, 3 something was not read, 1 warnings, 0 clean: in this order."""
+        """The exit code, by precedence: 2 blockers, 3 unreadable input, 1 warnings, 0 clean."""
         counted = [f.counts for f in self.findings if not f.fixed]
         if Severity.BLOCKER in counted:
             return 2
@@ -115,37 +123,39 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def summary(self) -> tuple[str, ...]:
-        """What was found of which kind, and in how many files, the most frequent first: for a
-        report that is too long to be read line by line, else nothing."""
+        """The number of findings and files for each rule and kind, most frequent first.
+
+        The summary is empty unless the report is too long to read line by line.
+        """
         if len(self.findings) <= LONG:
             return ()
-        of: dict[tuple[str, str], list[str]] = {}
+        paths_by_type: dict[tuple[str, str], list[str]] = {}
         for f in self.findings:
-            of.setdefault((f.rule, f"{f.api_version} {f.kind}"), []).append(f.path)
-        lines = sorted(of.items(), key=lambda item: (-len(item[1]), item[0]))
+            paths_by_type.setdefault((f.rule, f"{f.api_version} {f.kind}"), []).append(f.path)
+        lines = sorted(paths_by_type.items(), key=lambda item: (-len(item[1]), item[0]))
         return tuple(
-            f"{len(paths):5} {rule}: {what} ({counted(len(set(paths)), 'file')})"
-            for (rule, what), paths in lines
+            f"{len(paths):5} {rule}: {api} ({counted(len(set(paths)), 'file')})"
+            for (rule, api), paths in lines
         )
 
 
 RULES = {
-    "api-removed": "The API server of the target does not serve this API any more.",
-    "api-too-new": "The API does not exist yet at the target.",
-    "api-off-by-default": "The target serves this API only with --runtime-config.",
-    "api-deprecated": "The API still works at the target, and its removal is announced.",
-    "api-unknown": "No release that the tables cover served this kind in this version.",
-    "field-removed": "The field is gone: it is dropped silently, or refused by strict validation.",
-    "field-required": "The field must be given from this minor on.",
-    "configuration-removed": "The component of the target refuses this configuration file.",
-    "volume-removed": "The in-tree volume plugin behind this volume is gone.",
+    "api-removed": "The target version no longer serves this API.",
+    "api-too-new": "The API does not exist yet in the target version.",
+    "api-off-by-default": "The target version serves this API only with --runtime-config.",
+    "api-deprecated": "The API still works in the target version, but is scheduled for removal.",
+    "api-unknown": "No known Kubernetes release serves this kind in this API version.",
+    "field-removed": "The field was removed. It is dropped, or rejected by strict validation.",
+    "field-required": "The field is required in the target version.",
+    "configuration-removed": "The component rejects this configuration file in the target version.",
+    "volume-removed": "The in-tree plugin for this volume type was removed.",
     "addon-api-removed": "A newer release of an add-on does not serve this version of its API.",
-    "annotation-ignored": "The annotation means nothing any more.",
-    "reference-gone": "The object names one of a kind that the target does not serve.",
-    "webhook-rule-gone": "A webhook names a resource only in versions that are gone: it misses it.",
-    "gate-removed": "A component is given a feature gate that is gone.",
-    "gate-locked": "A component is given a feature gate that is locked to the other value.",
-    "flag-removed": "A component is given a flag, or a value of one, that is gone.",
-    "plugin-removed": "The API server is given an admission plugin that is gone.",
+    "annotation-ignored": "Kubernetes now ignores this annotation.",
+    "reference-gone": "The object refers to a kind that the target version does not serve.",
+    "webhook-rule-gone": "A webhook rule matches a resource only in removed API versions.",
+    "gate-removed": "A component sets a feature gate that was removed.",
+    "gate-locked": "A component sets a feature gate that is locked to the opposite value.",
+    "flag-removed": "A component uses a flag or flag value that was removed.",
+    "plugin-removed": "The API server is configured with an admission plugin that was removed.",
 }
-"""Stable codes. docs/lint.md holds them all (a test fails when one is missing)."""
+"""The stable lint rule names and their descriptions. A test checks that docs/lint.md lists all."""

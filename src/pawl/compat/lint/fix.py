@@ -1,4 +1,4 @@
-"""`--fix`: the value of one apiVersion line changes; comments, quotes and line ends stay."""
+"""Replace apiVersion values for `--fix`, preserving comments, quotes and line endings."""
 
 from __future__ import annotations
 
@@ -9,36 +9,37 @@ from collections.abc import Iterable
 from pawl.compat.lint.finding import LintFinding
 
 Place = tuple[int, str]
-"""The line of an apiVersion, and its value."""
+"""The line number and value of an apiVersion."""
 
 
 def rewrite(data: bytes, findings: Iterable[LintFinding]) -> tuple[bytes, frozenset[Place]]:
-    """Return `data` with the fixable findings fixed, and the places that were.
+    """Apply the fixable findings to `data`; return the new content and the fixed locations.
 
-    A line is changed only if it holds the apiVersion as often as findings name it, and if each of
-    them may be fixed in the same way: of two objects on a line one may have to stay, and a file
-    that has changed meanwhile is left alone. An object that aliases repeat has a finding for each.
+    A line is changed only if the number of matching apiVersions equals the number of findings, and
+    all of those findings have the same fix. This protects a file that has changed since it was
+    linted, and a line with two objects of which only one is fixable. An object that YAML aliases
+    repeat has one finding per occurrence.
     """
     lines = data.split(b"\n")
-    by: dict[Place, list[LintFinding]] = defaultdict(list)
+    findings_by_place: dict[Place, list[LintFinding]] = defaultdict(list)
     for finding in findings:
         if finding.rule.startswith("api-"):
-            by[finding.line, finding.api_version].append(finding)
+            findings_by_place[finding.line, finding.api_version].append(finding)
     fixed = set()
-    for (number, api), found in by.items():
-        to = {f.replacement for f in found}
-        if number > len(lines) or len(to) != 1 or not all(f.fixable for f in found):
+    for (number, api), found in findings_by_place.items():
+        replacements = {f.replacement for f in found}
+        if number > len(lines) or len(replacements) != 1 or not all(f.fixable for f in found):
             continue
-        written, line = _written(api), lines[number - 1]
-        if len(written.findall(line)) in (len(found), len(set(found))):
-            new = to.pop().encode().replace(b"\\", b"\\\\")
-            lines[number - 1] = written.sub(rb"\g<1>" + new, line)
+        pattern, line = _written(api), lines[number - 1]
+        if len(pattern.findall(line)) in (len(found), len(set(found))):
+            new = replacements.pop().encode().replace(b"\\", b"\\\\")
+            lines[number - 1] = pattern.sub(rb"\g<1>" + new, line)
             fixed.add((number, api))
     return b"\n".join(lines), frozenset(fixed)
 
 
 def _written(api_version: str) -> re.Pattern[bytes]:
-    """Return a pattern for the key with this value: bare or quoted, in block or flow style."""
+    """Return a pattern that matches this apiVersion, quoted or not, in block or flow style."""
     return re.compile(
         rb"((?<![\w.-])apiVersion[\"']?\s*:\s*[\"']?)"
         + re.escape(api_version.encode())

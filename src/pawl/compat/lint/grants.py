@@ -1,7 +1,7 @@
-"""Roles that grant a resource only in a group that it has left: whoever has the role is refused.
+"""Detect RBAC roles that grant a resource only in an API group that no longer contains it.
 
-Ingresses of `extensions` went with 1.22, and a controller that now asks for those of
-`networking.k8s.io` needs a role that names this group.
+For example, Ingresses were removed from `extensions` in 1.22. A controller that now uses
+`networking.k8s.io` is denied access unless its role lists that group.
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ class Grants:
                 for resource in reach(rule, "resources[]"):
                     name = str(resource.value).partition("/")[0]
                     granted[name].setdefault(str(group.value or ""), resource)
-        everything = granted.get("*", {})
+        wildcard_groups = granted.get("*", {})
         for name, groups in granted.items():
-            gone = [self._moved.get((group, name)) for group in (*groups, *everything)]
+            gone = [self._moved.get((group, name)) for group in (*groups, *wildcard_groups)]
             if gone[0] and all(gone):
-                minor, to = gone[0]
+                minor, new_group = gone[0]
                 first, node = next(iter(groups.items()))
                 yield about.finding(
                     "reference-gone",
                     Severity.WARNING,
-                    f"it grants {name} only in the group {first}, which has had none since "
-                    f"{minor}; they are in {to} now",
+                    f"the role grants {name} only in the API group {first}, from which they were "
+                    f"removed in {minor}; they are now in {new_group}",
                     minor=minor,
                     line=node.line,
                 )

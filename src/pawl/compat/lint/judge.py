@@ -1,7 +1,7 @@
-"""The rules: what a document's apiVersion, kind and fields mean at the target minor.
+"""Check the apiVersion, kind and fields of manifests against a target minor version.
 
-`Judge` is made once for a target. `interest` is asked for every document by (apiVersion, kind) and
-its bytes: a few look-ups say that there is nothing to find, or that it must be parsed.
+Create one `Judge` per target version. Call `interest` for every document first: it uses a few fast
+lookups on the apiVersion, kind and bytes to decide whether the document must be parsed.
 """
 
 from __future__ import annotations
@@ -24,20 +24,23 @@ from pawl.compat.lint.versions import Versions
 from pawl.compat.lint.volumes import Volumes
 
 _CERTAIN = ("api-deprecated", "api-off-by-default", "api-unknown")
-"""Rules that say nothing of an object inside another: who reads it, and when, is not known."""
+"""Rules that are skipped for embedded objects, because it is unknown when and how they are used."""
 
 
 class Rule(Protocol):
-    """One kind of thing that can be wrong with an object."""
+    """A lint rule that detects one class of problem in Kubernetes objects."""
 
     def may(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Whether an object with these bytes can have a finding."""
+        """Return whether an object with these bytes may have a finding and must be parsed."""
 
     def findings(self, about: ObjectInfo) -> Iterator[LintFinding]: ...
 
 
 class Judge:
-    """Rules for one target minor ("1.37"), from the tables (and a user's corrections)."""
+    """Runs all lint rules for one target minor version, such as "1.37".
+
+    The rules are based on the release data, including any user overrides.
+    """
 
     def __init__(self, knowledge: Knowledge, target: str) -> None:
         self.knowledge, self.target = knowledge, target
@@ -59,7 +62,7 @@ class Judge:
         )
 
     def interest(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Whether a document of this kind, with these bytes, must be parsed."""
+        """Return whether any rule may match a document, so that the document must be parsed."""
         return (
             kind.endswith("List")
             or any(rule.may(api_version, kind, text) for rule in self._rules)
@@ -76,25 +79,27 @@ class Judge:
         part: bool = False,
         read: embedded.Read | None = None,
     ) -> Iterator[LintFinding]:
-        """Yield the findings of an object, or of every item of a List.
+        """Yield the findings for an object, or for every item of a List.
 
-        With `read`, also those of what is embedded in it. `part`: the object is a patch.
+        Args:
+            part: Whether the object is a patch rather than a complete object.
+            read: A parser for embedded YAML. If set, embedded objects are also checked.
         """
-        for each in listed(node):
-            api_version, kind = each.text("apiVersion"), each.text("kind")
+        for item in listed(node):
+            api_version, kind = item.text("apiVersion"), item.text("kind")
             if api_version and kind:
-                about = ObjectInfo(each, path, api_version, kind, owner, part=part)
+                info = ObjectInfo(item, path, api_version, kind, owner, part=part)
                 for rule in self._rules:
-                    yield from rule.findings(about)
-            for found in embedded.objects(each, read) if read else ():
-                yield from self._judge_inside(found, each, path, owner)
+                    yield from rule.findings(info)
+            for found in embedded.objects(item, read) if read else ():
+                yield from self._judge_inside(found, item, path, owner)
 
     def _judge_inside(
         self, found: embedded.EmbeddedObject, outer: Node, path: str, owner: str
     ) -> Iterator[LintFinding]:
         node = found.node
         holder = f"{outer.text('kind')} {outer.text('metadata', 'name')}".strip()
-        about = ObjectInfo(
+        info = ObjectInfo(
             node,
             path,
             node.text("apiVersion"),
@@ -104,11 +109,14 @@ class Judge:
             at=found.at,
         )
         for rule in self._rules:
-            yield from (f for f in rule.findings(about) if f.rule not in _CERTAIN)
+            yield from (f for f in rule.findings(info) if f.rule not in _CERTAIN)
 
 
 def listed(node: Node) -> Iterator[Node]:
-    """Yield the object, or the items of a List, which may lack apiVersion and kind (PodList)."""
+    """Yield the object itself, or the items of a List.
+
+    The items of a typed List such as PodList get their missing apiVersion and kind from the List.
+    """
     todo = [node]
     while todo:
         here = todo.pop()
@@ -119,6 +127,9 @@ def listed(node: Node) -> Iterator[Node]:
         kind, api_version = here.text("kind").removesuffix("List"), here.text("apiVersion")
         for item in reversed(items.items()):
             if isinstance(item.value, dict) and not item.text("kind"):
-                own = {"apiVersion": Node(api_version, item.line), "kind": Node(kind, item.line)}
-                item = Node({**item.value, **own}, item.line)
+                type_fields = {
+                    "apiVersion": Node(api_version, item.line),
+                    "kind": Node(kind, item.line),
+                }
+                item = Node({**item.value, **type_fields}, item.line)
             todo.append(item)

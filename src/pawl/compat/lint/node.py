@@ -1,4 +1,4 @@
-"""A parsed document with the line of every value: what rules look at."""
+"""A parsed YAML or JSON document that records the line number of every value."""
 
 from __future__ import annotations
 
@@ -8,9 +8,14 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Node:
-    """`value` is a scalar as text, a dict of nodes or a list of nodes; `line` counts from 1.
-    `quoted`: it is text whatever it looks like, so that "1" is not 1. `block`: a text (`|`) whose
-    own first line is the next one."""
+    """A value in a parsed YAML or JSON document.
+
+    Attributes:
+        value: A scalar as a string, a dict of nodes, a list of nodes, or None for null.
+        line: The 1-based line number.
+        quoted: Whether the scalar is explicitly a string, so that "1" is not the number 1.
+        block: Whether the scalar is a block scalar (`|`), whose content starts on the next line.
+    """
 
     value: str | dict[str, Node] | list[Node] | None
     line: int
@@ -34,7 +39,7 @@ class Node:
 
     @property
     def hollow(self) -> bool:
-        """Whether nothing is said: it is null or empty, or all that is in it is."""
+        """Whether the node is null or empty, or contains only null and empty values."""
         todo, seen = [self], set[int]()
         while todo:
             here = todo.pop()
@@ -50,15 +55,17 @@ class Node:
 
 
 MOST, DEEPEST = 20_000, 60
-"""Values of one document, and how deep they may lie. The largest component configuration that was
-met has some hundred, ten deep."""
+"""The limits on the number of values and the nesting depth of one document.
+
+The largest component configuration seen so far has a few hundred values and a depth of ten.
+"""
 
 
 def extent(node: Node) -> tuple[int, int, int]:
-    """How many values a walk of the tree would meet, how deep it would go, and how many there are.
+    """Return a tree's number of values with aliases expanded, its depth and its distinct nodes.
 
-    An alias is the node that it names, so a few lines can stand for more values than there are
-    atoms; each node is looked at once here, and counted as often as a walk would meet it.
+    YAML aliases share nodes, so a few lines can expand to an enormous number of values. This
+    function visits each node only once.
     """
     sizes: dict[int, tuple[int, int]] = {}
     todo = [node]
@@ -72,21 +79,21 @@ def extent(node: Node) -> tuple[int, int, int]:
             todo += waiting
             continue
         todo.pop()
-        met = 1 + sum(sizes[id(n)][0] for n in inner)
-        sizes[id(here)] = met, 1 + max((sizes[id(n)][1] for n in inner), default=0)
+        expanded = 1 + sum(sizes[id(n)][0] for n in inner)
+        sizes[id(here)] = expanded, 1 + max((sizes[id(n)][1] for n in inner), default=0)
     return (*sizes[id(node)], len(sizes))
 
 
 def too_large(node: Node) -> str:
-    """Why a walk of this tree would take too long, "" when it does not."""
-    met, depth, _ = extent(node)
-    if met > MOST:
-        return f"it holds more than {MOST} values"
-    return f"it is nested more than {DEEPEST} deep" if depth > DEEPEST else ""
+    """Return an error message if the tree is too large or too deep to traverse, else ""."""
+    expanded, depth, _ = extent(node)
+    if expanded > MOST:
+        return f"it contains more than {MOST} values"
+    return f"it is nested more than {DEEPEST} levels deep" if depth > DEEPEST else ""
 
 
 def reach(node: Node, path: str) -> Iterator[Node]:
-    """Yield the nodes at a path; "[]" is every item, "{}" every value."""
+    """Yield the nodes at a dotted path; "[]" selects all list items and "{}" all map values."""
     yield from _reach(node, path.split("."))
 
 
@@ -110,7 +117,7 @@ def _reach(node: Node, parts: list[str]) -> Iterator[Node]:
 
 
 def plain(value: object, line: int) -> Node:
-    """Python data as nodes that all stand at one line."""
+    """Convert Python data to a node tree in which every node has the same line number."""
     if isinstance(value, dict):
         return Node({str(k): plain(v, line) for k, v in value.items()}, line)
     if isinstance(value, list):

@@ -1,4 +1,4 @@
-"""The object in hand, to make findings about it."""
+"""The object that is being linted, with the context needed to create findings for it."""
 
 from __future__ import annotations
 
@@ -10,14 +10,18 @@ from pawl.compat.ownership import OWNER_KEYS
 from pawl.model.findings import Severity
 
 DEFINITION = "CustomResourceDefinition"
-"""The kind whose schemas describe pods by the thousand lines, and that holds none itself."""
+"""The CRD kind. Its schemas can describe pods at length, but it never contains a real pod."""
 
 
 @dataclass(slots=True)
 class ObjectInfo:
-    """`inside` says in what the object stands, where it is no document of its own. `part`: it is a
-    patch, and the rest of its fields stand elsewhere. `at` is the line of everything in it, where
-    it has no lines of its own."""
+    """A Kubernetes object that is being linted, and its location.
+
+    Attributes:
+        inside: The field and object that contain this object, if it is embedded.
+        part: Whether the object is a patch, whose remaining fields are defined elsewhere.
+        at: The line to report for all findings if the object has no line numbers of its own.
+    """
 
     node: Node
     path: str
@@ -31,12 +35,12 @@ class ObjectInfo:
     def finding(
         self, rule: str, severity: Severity, message: str, *, line: int = 0, **more: object
     ) -> LintFinding:
-        at = self.node.get("apiVersion")
+        api_version_node = self.node.get("apiVersion")
         return LintFinding(
             rule=rule,
             severity=severity,
             path=self.path,
-            line=self.at or line or (at.line if at else self.node.line),
+            line=self.at or line or (api_version_node.line if api_version_node else self.node.line),
             api_version=self.api_version,
             kind=self.kind,
             namespace=self.node.text("metadata", "namespace"),
@@ -48,6 +52,7 @@ class ObjectInfo:
 
 
 def owner_of(node: Node) -> str:
+    """Return the owner from an object's annotations or labels, or "" if it has none."""
     for place in ("annotations", "labels"):
         for name in OWNER_KEYS:
             if found := node.text("metadata", place, name):

@@ -1,6 +1,6 @@
-"""Who owns a file: CODEOWNERS as GitHub and GitLab read it (the last pattern that matches wins).
+"""Look up file owners in CODEOWNERS. As on GitHub and GitLab, the last matching pattern wins.
 
-Otherwise than in .gitignore, `docs/*` are the files in docs alone, and not those further below.
+Unlike in .gitignore, `docs/*` matches only the files directly in docs, not those in subdirectories.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ class Owners:
     rules: tuple[tuple[re.Pattern[str], str], ...] = ()
 
     def of(self, path: str) -> str:
-        """Owners of a path relative to the repository's root; "" for none."""
-        for pattern, who in reversed(self.rules):
+        """Return the owners of a path relative to the repository root, or "" if it has none."""
+        for pattern, owners in reversed(self.rules):
             if pattern.search(path):
-                return who
+                return owners
         return ""
 
 
@@ -27,8 +27,8 @@ def parse(text: str) -> Owners:
         line = raw.split(" #")[0].strip()
         if not line or line.startswith(("#", "[")):
             continue
-        pattern, *who = line.split()
-        rules.append((_regex(pattern), " ".join(who)))
+        pattern, *owners = line.split()
+        rules.append((_regex(pattern), " ".join(owners)))
     return Owners(tuple(rules))
 
 

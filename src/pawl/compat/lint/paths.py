@@ -1,4 +1,4 @@
-"""Patterns for paths, as waivers and `--exclude` give them."""
+"""Match the path patterns used in waivers and `--exclude`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ import fnmatch
 
 
 def matches(pattern: str, path: str) -> bool:
-    """Whether a shell pattern names the path: `*` is any text, slashes included, and "*/x.yaml" is
-    also the file in the first directory."""
-    wanted = pattern.removeprefix("./").rstrip("/")
-    return any(fnmatch.fnmatchcase(p, wanted) for p in (path, f"/{path}"))
+    """Return whether a path matches a shell pattern in which `*` also matches slashes.
+
+    The pattern "*/x.yaml" also matches x.yaml in the top-level directory.
+    """
+    normalized = pattern.removeprefix("./").rstrip("/")
+    return any(fnmatch.fnmatchcase(p, normalized) for p in (path, f"/{path}"))

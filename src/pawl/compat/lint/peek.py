@@ -1,8 +1,8 @@
-"""The cheap look: what a document is, told from its bytes, without parsing it.
+"""Detect the apiVersion and kind of a YAML document without parsing it.
 
-Keys of a block mapping at the top level stand at column 0, and nothing else can (the lines of a
-block scalar are indented), so two regular expressions name almost every manifest exactly. What they
-cannot name is parsed. 2 KB of YAML cost 1.2 ms in PyYAML's C parser and about 5 µs here.
+Only the top-level keys of a block mapping start at column 0, because the lines of a block scalar
+are indented. Two regular expressions therefore identify almost every manifest, and the rest are
+parsed. For 2 KB of YAML, this takes about 5 µs, compared with 1.2 ms in PyYAML's C parser.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 _AFTER = (b"", b" ", b"\t", b"\r", b"\n")
-"""What may follow the three dashes of a separator; b"" is the end of the data."""
+"""The bytes that may follow the `---` document separator; b"" is the end of the data."""
 
 _VALUE = rb"""[ \t]*:[ \t]+["']?([^\s"'#{}&*!|>\\]++)(?=["'\s]|\Z)"""
-"""A whole plain or quoted scalar; what "batch\\/v1beta1" or batch/{{ .v }} is, parsing tells."""
+r"""Matches a simple scalar. Values such as "batch\\/v1beta1" or batch/{{ .v }} need parsing."""
 
 _API = re.compile(rb"""^(?:apiVersion|"apiVersion"|'apiVersion')""" + _VALUE, re.M)
 _KIND = re.compile(rb"""^(?:kind|"kind"|'kind')""" + _VALUE, re.M)
@@ -25,7 +25,7 @@ _BARE = re.compile(rb"^[ \t]*(?:#.*|%.*|\.\.\.)?\r?$", re.M)
 
 @dataclass(slots=True, frozen=True)
 class Chunk:
-    """One document of a stream: bytes `start` to `end` of `data`."""
+    """One document in a YAML stream, as the byte range from `start` to `end` of `data`."""
 
     data: bytes
     start: int
@@ -37,8 +37,11 @@ class Chunk:
 
 
 class Lines:
-    """Line numbers (from 1) of offsets that are asked for in rising order: each byte is counted
-    once, however many findings a file has."""
+    """Converts byte offsets to 1-based line numbers.
+
+    If offsets are queried in increasing order, each byte is scanned only once, regardless of the
+    number of findings.
+    """
 
     def __init__(self, data: bytes) -> None:
         self._data, self._offset, self._line = data, 0, 1
@@ -53,8 +56,14 @@ class Lines:
 
 @dataclass(slots=True, frozen=True)
 class Peek:
-    """`api_version` and `kind` are "" when the bytes do not tell. `at` is the offset of the
-    apiVersion's value in the file. `parse`: only parsing can tell what this document is."""
+    """The result of inspecting a YAML document without parsing it.
+
+    Attributes:
+        api_version: The apiVersion, or "" if it could not be detected.
+        kind: The kind, or "" if it could not be detected.
+        at: The byte offset of the apiVersion value in the file.
+        parse: Whether the document must be parsed to identify it.
+    """
 
     chunk: Chunk
     api_version: str = ""
@@ -64,7 +73,7 @@ class Peek:
 
 
 def split(data: bytes) -> Iterator[Chunk]:
-    """Yield the documents of a YAML stream in order, without empty ones."""
+    """Yield the non-empty documents of a YAML stream in order."""
     start = 3 if data.startswith(b"\xef\xbb\xbf") else 0
     at = start if data.startswith(b"---", start) else _next(data, start)
     while at >= 0:
@@ -89,6 +98,7 @@ def _next(data: bytes, offset: int) -> int:
 
 
 def peek(chunk: Chunk) -> Peek:
+    """Detect the apiVersion and kind of a YAML document with regular expressions."""
     api = _API.search(chunk.data, chunk.start, chunk.end)
     kind = _KIND.search(chunk.data, chunk.start, chunk.end)
     if api and kind and not (_again(chunk, _API_KEY, api) or _again(chunk, _KIND_KEY, kind)):
@@ -96,15 +106,15 @@ def peek(chunk: Chunk) -> Peek:
             chunk, api[1].decode(errors="replace"), kind[1].decode(errors="replace"), api.start(1)
         )
     text = chunk.text
-    # Not a manifest by its looks: worth parsing only if both words are there at all.
+    # This does not look like a manifest. Parse it only if it contains both keywords.
     return Peek(chunk, parse=b"apiVersion" in text and b"kind" in text)
 
 
 def _again(chunk: Chunk, key: bytes, first: re.Match[bytes]) -> bool:
-    """Whether a key stands twice: the last one counts, as for kubectl."""
+    """Return whether a top-level key appears twice. As in kubectl, the last value wins."""
     return chunk.data.find(key, first.end(), chunk.end) >= 0
 
 
 def blank(chunk: Chunk) -> bool:
-    """Whether a chunk holds nothing but comments, directives and blank lines."""
+    """Return whether a YAML document contains only comments, directives and blank lines."""
     return not _BARE.sub(b"", chunk.text).strip()

@@ -1,8 +1,8 @@
-"""What a valid object names that the target does not serve any more: the API server takes the
-object, and what it is for does not happen.
+"""Detect valid objects that refer to APIs that the target version no longer serves.
 
-Controllers look a target up by group and kind, so that an old version of a group that lives on does
-no harm, and extensions/v1beta1 Deployment finds nothing (podautoscaler/horizontal.go).
+The API server accepts such an object, but the object has no effect. Controllers look up a target by
+group and kind. An old version of a group that still exists is therefore harmless, but a reference
+to an extensions/v1beta1 Deployment cannot be resolved (podautoscaler/horizontal.go).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _TARGETS: dict[str, tuple[tuple[str, str], ...]] = {
     "VerticalPodAutoscaler": (("spec.targetRef", "nothing is scaled"),),
     "ScaledObject": (("spec.scaleTargetRef", "nothing is scaled"),),
 }
-"""Kind -> where it names an object by apiVersion and kind, and what happens when there is none."""
+"""For each kind, the fields that reference other objects and the effect of a broken reference."""
 
 _RULES = {
     "ValidatingWebhookConfiguration": "webhooks[]",
@@ -36,42 +36,44 @@ _RULES = {
     "ValidatingAdmissionPolicyBinding": "spec.matchResources",
     "MutatingAdmissionPolicyBinding": "spec.matchResources",
 }
-"""Kind -> what holds its `rules` or `resourceRules`, which match requests."""
+"""For each admission kind, the field that contains its `rules` or `resourceRules`."""
 
 _PARAMETERS = ("ValidatingAdmissionPolicy", "MutatingAdmissionPolicy")
-"""Kinds with a `paramKind`, which is looked up in the very version that it names
-(k8s.io/apiserver, admission/plugin/policy/generic/policy_source.go)."""
+"""Kinds with a `paramKind`, which the API server resolves in exactly the specified version.
+
+Source: k8s.io/apiserver, admission/plugin/policy/generic/policy_source.go.
+"""
 
 NAMING = frozenset((*_TARGETS, *_RULES))
-"""Kinds that name other APIs."""
+"""The kinds whose objects refer to other APIs."""
 
 Rule = tuple[Sequence[str], Sequence[str], Sequence[str]]
-"""Groups, versions and resources of which each combination is matched; "*" is any."""
+"""An admission rule's (groups, versions, resources). It matches every combination; "*" is any."""
 
 
 def named(node: Node, versions: Versions) -> Iterator[tuple[str, str, int]]:
-    """Yield apiVersion, kind and line of each API that an object names."""
+    """Yield the (apiVersion, kind, line) of each API that an object refers to."""
     kind = node.text("kind")
     paths = [path for path, _ in _TARGETS.get(kind, ())]
     for path in paths + ["spec.paramKind"] * (kind in _PARAMETERS):
         for found in reach(node, path):
             if (api := found.get("apiVersion")) and api.text() and found.text("kind"):
                 yield api.text(), found.text("kind"), api.line
-    for holder in reach(node, _RULES[kind]) if kind in _RULES else ():
-        for rule in _rules(holder):
+    for parent in reach(node, _RULES[kind]) if kind in _RULES else ():
+        for rule in _rules(parent):
             for row in _matched(_rule(rule), versions):
                 if row.version in _rule(rule)[1]:
                     yield row.api_version, row.kind, rule.line
 
 
 def _matched(rule: Rule, versions: Versions) -> list[Api]:
-    """Return the built-in resources that a rule matches, served or not."""
-    groups, wanted, resources = set(rule[0]), set(rule[1]), _resources(rule)
+    """Return the built-in resources that an admission rule matches, including removed ones."""
+    groups, rule_versions, resources = set(rule[0]), set(rule[1]), _resources(rule)
     return [
         row
         for row in versions.resources
         if ("*" in groups or row.group in groups)
-        and ("*" in wanted or row.version in wanted)
+        and ("*" in rule_versions or row.version in rule_versions)
         and ("*" in resources or row.resource in resources)
     ]
 
@@ -85,46 +87,59 @@ def _served(rows: Sequence[Api], versions: Versions) -> set[str]:
 
 
 class Missed(NamedTuple):
-    """What rules match in no version that is served. `first` is the number of the first such rule;
-    `whole`: they match nothing else."""
+    """Resources that a webhook's or policy's rules match only in removed API versions.
+
+    Attributes:
+        first: The index of the first affected rule.
+        whole: Whether the rules match nothing else, so that the webhook or policy is never invoked.
+    """
 
     rows: tuple[Api, ...]
     first: int
     whole: bool
 
     def told(self, what: str, target: str) -> str:
-        """Return the sentence about `what`, a webhook or a policy."""
+        """Return the finding message for the webhook or admission policy named by `what`."""
         names = ", ".join(f"{row.api_version} {row.resource}" for row in self.rows)
         if self.whole:
             return (
-                f"{what} names only {names}, which {target} does not serve: it is silently not "
-                "called any more"
+                f"{what} matches only {names}, which {target} does not serve: the API server "
+                "silently stops calling it"
             )
         return (
-            f"{what} names {names}, which {target} serves only in other versions or groups: it is "
-            "silently not called for them any more"
+            f"{what} matches {names}, which {target} serves only in other versions or groups: the "
+            "API server silently stops calling it for these resources"
         )
 
 
 def missed(rules: Sequence[Rule], versions: Versions) -> Missed | None:
-    """Return what the rules of one webhook or policy no longer match, or None.
+    """Return the resources that a webhook's or policy's rules no longer match, or None.
 
-    `matchPolicy: Equivalent` does not help: it knows only the versions that are served
-    (k8s.io/apiserver, admission/plugin/webhook/generic/webhook.go). Beside rules that work, a
-    resource counts only if it is named and can still be written: else nothing gets past.
+    `matchPolicy: Equivalent` does not help, because it only considers served versions
+    (k8s.io/apiserver, admission/plugin/webhook/generic/webhook.go). If other rules still work, a
+    resource is reported only if it is listed explicitly and is still served in another version.
+    Otherwise no request can bypass admission.
     """
-    each = [_matched(rule, versions) for rule in rules]
-    rows = list({row.name: row for matched in each for row in matched}.values())
-    seen = _served(rows, versions)
+    matches_per_rule = [_matched(rule, versions) for rule in rules]
+    rows = list({row.name: row for matched in matches_per_rule for row in matched}.values())
+    still_matched = _served(rows, versions)
     groups = {row.group for row in versions.resources}
-    whole = not seen and all(m and {*r[0]} <= groups for r, m in zip(rules, each, strict=True))
-    if not whole:
-        there = _served(versions.resources, versions)
-        lost = {resource for rule in rules for resource in _resources(rule)} & (there - seen)
+    matches_nothing = not still_matched and all(
+        m and {*r[0]} <= groups for r, m in zip(rules, matches_per_rule, strict=True)
+    )
+    if not matches_nothing:
+        served = _served(versions.resources, versions)
+        lost = {resource for rule in rules for resource in _resources(rule)} & (
+            served - still_matched
+        )
         rows = [row for row in rows if row.resource in lost]
     if not rows:
         return None
-    return Missed(tuple(rows), next(n for n, m in enumerate(each) if rows[0] in m), whole)
+    return Missed(
+        tuple(rows),
+        next(n for n, m in enumerate(matches_per_rule) if rows[0] in m),
+        matches_nothing,
+    )
 
 
 class References:
@@ -139,11 +154,11 @@ class References:
         return kind in _RULES or (kind in _TARGETS and any(word in text for word in self._words))
 
     def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
-        for path, harm in _TARGETS.get(about.kind, ()):
+        for path, consequence in _TARGETS.get(about.kind, ()):
             for node in reach(about.node, path):
-                yield from self._target_gone(about, node, path, harm)
-        for holder in reach(about.node, _RULES[about.kind]) if about.kind in _RULES else ():
-            yield from self._not_called(about, holder)
+                yield from self._target_gone(about, node, path, consequence)
+        for parent in reach(about.node, _RULES[about.kind]) if about.kind in _RULES else ():
+            yield from self._not_called(about, parent)
         if about.kind in _PARAMETERS and (parameters := about.node.get("spec", "paramKind")):
             yield from self._parameters(about, parameters)
         if about.kind == "ResourceQuota" and (hard := about.node.get("spec", "hard")):
@@ -158,8 +173,8 @@ class References:
             yield about.finding(
                 "reference-gone",
                 Severity.BLOCKER,
-                f"{path} names {node.text('apiVersion')} {kind}, and {group} has had no {kind} "
-                f"since {minor}: {harm}",
+                f"{path} refers to {node.text('apiVersion')} {kind}, but {kind} was removed from "
+                f"{group} in {minor}: {harm}",
                 minor=minor,
                 line=(node.get("apiVersion") or node).line,
             )
@@ -170,8 +185,8 @@ class References:
             yield about.finding(
                 "reference-gone",
                 Severity.BLOCKER,
-                f"spec.paramKind names {api_version} {kind}, which is removed in {minor}: the "
-                "policy fails, and refuses all that it matches unless its failurePolicy is Ignore",
+                f"spec.paramKind refers to {api_version} {kind}, which is removed in {minor}: the "
+                "policy fails and rejects all matching requests unless its failurePolicy is Ignore",
                 minor=minor,
                 line=(node.get("apiVersion") or node).line,
             )
@@ -190,8 +205,8 @@ class References:
                 yield about.finding(
                     "reference-gone",
                     Severity.WARNING,
-                    f"it limits {resource}.{group}, and {group} has had none since {m}: nothing is "
-                    "limited",
+                    f"the quota limits {resource}.{group}, which was removed from {group} in {m}: "
+                    "the limit has no effect",
                     minor=m,
                     line=node.line,
                 )

@@ -1,4 +1,7 @@
-"""A report as text, Markdown, SARIF 2.1.0 and JUnit. JSON is the report itself."""
+"""Render a lint report as text, Markdown, SARIF 2.1.0 or JUnit XML.
+
+JSON output serializes the `Report` struct directly.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ _SARIF_LEVEL = {Severity.BLOCKER: "error", Severity.WARNING: "warning", Severity
 
 _LINK = re.compile(r"\[(?=[^\]]*\]\()")
 SOURCE_ROOT = "%SRCROOT%"
-"""Code scanning's own word for the root of the repository."""
+"""The SARIF base URI ID that code scanning uses for the repository root."""
 
 
 def _mark(f: LintFinding) -> str:
@@ -29,7 +32,7 @@ def _mark(f: LintFinding) -> str:
 
 
 def text(report: Report) -> str:
-    """file:line first, as editors and CI logs link it."""
+    """Render the report as text. Findings start with file:line so that editors and CI link them."""
     out: list[str] = []
     noted: set[str] = set()
     for f in report.findings:
@@ -41,7 +44,7 @@ def text(report: Report) -> str:
             out.append(f"    and {len(f.fields) - 8} more")
         if f.note and f.note not in noted:
             out.append(f"    note: {f.note}")
-            noted |= {f.note} if report.summary else set()  # a long report says it once
+            noted |= {f.note} if report.summary else set()  # print each note once in a long report
         if f.waived:
             out.append(f"    {f.waived}")
     for n, more in _unread(report):
@@ -53,16 +56,18 @@ def text(report: Report) -> str:
 
 
 def _unread(report: Report) -> Iterator[tuple[NotRead, str]]:
-    """Yield what was not read; of many that share a reason the first, and how many more there are
-    (-o json names them)."""
-    alike: dict[tuple[str, str], list[NotRead]] = {}
+    """Yield the unreadable inputs, collapsing large groups that have the same reason.
+
+    A collapsed group is shown as its first entry and a count. `-o json` lists every entry.
+    """
+    by_reason: dict[tuple[str, str], list[NotRead]] = {}
     for n in report.not_read:
-        alike.setdefault((n.why, n.waived), []).append(n)
-    for same in alike.values():
-        if len(same) > LONG:
-            yield same[0], f" and {len(same) - 1} more"
+        by_reason.setdefault((n.why, n.waived), []).append(n)
+    for group in by_reason.values():
+        if len(group) > LONG:
+            yield group[0], f" and {len(group) - 1} more"
         else:
-            yield from ((n, "") for n in same)
+            yield from ((n, "") for n in group)
 
 
 def markdown(report: Report) -> str:
@@ -70,11 +75,11 @@ def markdown(report: Report) -> str:
     if report.summary:
         out += ["```", *map(line, report.summary), "```", ""]
     if report.findings:
-        out += ["| | Where | Object | Owner | What | Change |", "|---|---|---|---|---|---|"]
+        out += ["| | Location | Object | Owner | Problem | Change |", "|---|---|---|---|---|---|"]
     for f in report.findings:
         change = "; ".join(f.fields[:5]) if f.fields else f.change
-        said = (f.message, *f.evidence, *([f.waived] if f.waived else []))
-        cells = (_mark(f), f.object, f.owner or "-", "; ".join(said), change)
+        details = (f.message, *f.evidence, *([f.waived] if f.waived else []))
+        cells = (_mark(f), f.object, f.owner or "-", "; ".join(details), change)
         mark, *rest = map(md, cells)
         out.append("| " + " | ".join([mark, code(f.place), *rest]) + " |")
     if report.not_read:
@@ -91,11 +96,13 @@ def markdown(report: Report) -> str:
 def sarif(
     report: Report, version: str, rules: Mapping[str, str] = RULES, *, root: str = "", at: str = ""
 ) -> str:
-    """SARIF 2.1.0, as code scanning of GitHub and others reads it. `rules`: code -> meaning.
+    """Render the report as SARIF 2.1.0, for GitHub code scanning and similar tools.
 
-    `root` is the absolute directory that code scanning takes a file's place from, the root of the
-    repository, and `at` the one that the report's paths start from; without them places are no
-    files.
+    Args:
+        rules: The description of each rule, by rule name.
+        root: The absolute path of the repository root, against which code scanning resolves files.
+            If empty, the locations are not treated as files.
+        at: The directory that the report's paths are relative to.
     """
 
     def place(path: str, line: int) -> dict[str, Any]:
@@ -136,7 +143,8 @@ def sarif(
                 "name": report.tool,
                 "version": version,
                 "rules": [
-                    {"id": rule, "shortDescription": {"text": what}} for rule, what in rules.items()
+                    {"id": rule, "shortDescription": {"text": description}}
+                    for rule, description in rules.items()
                 ],
             }
         },
@@ -149,8 +157,8 @@ def sarif(
         ],
     }
     if root:
-        named = {"description": {"text": "the root of the repository"}}
-        run["originalUriBaseIds"] = {SOURCE_ROOT: named}
+        base_uri = {"description": {"text": "the root of the repository"}}
+        run["originalUriBaseIds"] = {SOURCE_ROOT: base_uri}
     document = {
         "$schema": "https://json.schemastore.org/sarif-2.1.0.json",
         "version": "2.1.0",
@@ -160,22 +168,27 @@ def sarif(
 
 
 def _no_link(text: str) -> str:
-    """Escape `[text](where)`, which is a link in a SARIF message (3.11.6)."""
+    """Escape `[text](target)`, which SARIF interprets as a link in a message (section 3.11.6)."""
     return _LINK.sub(r"\\[", text)
 
 
 def _artifact(path: str, root: str, at: str) -> dict[str, str]:
-    """Relative to the root where the file lies below it: an absolute place matches no file of a
-    repository that is checked out elsewhere."""
-    whole = posixpath.normpath(posixpath.join(at, path))
-    below = posixpath.relpath(whole, root)
-    if below == ".." or below.startswith("../"):
-        return {"uri": f"file://{quote(whole)}"}
-    return {"uri": quote(below), "uriBaseId": SOURCE_ROOT}
+    """Return the SARIF location of a file, relative to the repository root if it is inside it.
+
+    An absolute path would not match when the repository is checked out in another directory.
+    """
+    absolute = posixpath.normpath(posixpath.join(at, path))
+    relative = posixpath.relpath(absolute, root)
+    if relative == ".." or relative.startswith("../"):
+        return {"uri": f"file://{quote(absolute)}"}
+    return {"uri": quote(relative), "uriBaseId": SOURCE_ROOT}
 
 
 def junit(report: Report) -> str:
-    """One test case for each finding; what was not read is an error; waived is skipped."""
+    """Render the report as JUnit XML, with one test case per finding.
+
+    Unreadable inputs are errors, and waived entries are skipped tests.
+    """
     cases = [_case(f) for f in report.findings if not f.fixed]
     failures = sum("<failure" in c for c in cases)
     unread = sum(not n.waived for n in report.not_read)
@@ -210,10 +223,10 @@ def _case(f: LintFinding) -> str:
     head += f' file={_attribute(f.path)} line="{f.line}">' if f.line else ">"
     if f.waived:
         return f"{head}<skipped message={_attribute(f.waived)}/></testcase>"
-    said = [f"{f.place}: {f.message}", *f.evidence, *f.fields]
-    body = html("\n".join(map(line, said)))
+    details = [f"{f.place}: {f.message}", *f.evidence, *f.fields]
+    body = html("\n".join(map(line, details)))
     if f.severity is Severity.BLOCKER:
         return f"{head}<failure message={_attribute(f.message)}>{body}</failure></testcase>"
-    # Jenkins publishes each file that a test's output names as [[ATTACHMENT|FILE]].
+    # Jenkins publishes any file that test output references as [[ATTACHMENT|FILE]].
     body = body.replace("[[ATTACHMENT", "[\\u005bATTACHMENT")
     return f"{head}<system-out>{html(f'{f.severity}: ')}{body}</system-out></testcase>"

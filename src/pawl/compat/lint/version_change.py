@@ -1,8 +1,8 @@
-"""What one object loses or gains when only its apiVersion changes.
+"""Determine how an object's meaning changes if only its apiVersion is changed.
 
-The table `conversions` holds for which fields two versions of an API differ, by upstream's own
-functions that set defaults and convert. An object to which none of them applies is the same in
-both: it may be fixed.
+The `conversions` table lists the fields that differ between two versions of an API, derived from
+the upstream defaulting and conversion functions. If no difference applies to an object, it is
+equivalent in both versions and can be fixed automatically.
 """
 
 from __future__ import annotations
@@ -13,19 +13,21 @@ from collections.abc import Iterable, Iterator
 from pawl.compat.knowledge.rows import Difference
 from pawl.compat.lint.node import Node, reach
 
-_STATE = {"absent": "is not given", "empty": "is empty", "zero": "is 0"}
+_STATE = {"absent": "is not set", "empty": "is empty", "zero": "is 0"}
 _OTHER = re.compile(r"[+-]?0*[1-9][0-9]*%?|true")
-"""What is certainly neither 0 nor false."""
+"""Matches values that are definitely neither 0 nor false."""
 _LONGEST = 80
-"""Letters of a value that a sentence holds."""
+"""The maximum length of a default value that is quoted in a message, in characters."""
 
 
 def changes(
     node: Node, differences: Iterable[Difference], old: str, new: str, part: bool = False
 ) -> tuple[str, ...]:
-    """Return a sentence for each difference between two apiVersions that applies to the object.
+    """Describe each difference between two API versions that affects the object.
 
-    A `part` of an object lacks nothing, because the rest is elsewhere.
+    Args:
+        part: Whether the object is a patch. Absent fields are then ignored, because they may be set
+            elsewhere.
     """
     found = [d for d in differences if applies(node, d) and not (part and d.when == "absent")]
     inner = {above for d in found for above in _above(d.path)}
@@ -33,13 +35,14 @@ def changes(
 
 
 def _above(path: str) -> Iterator[str]:
-    """Every field that one stands in: "a" and "a.b" of "a.b[].c"."""
+    """Yield the parent paths of a field: "a" and "a.b" for "a.b[].c"."""
     parts = path.split(".")
     for length in range(1, len(parts)):
         yield ".".join(parts[:length]).rstrip("[]")
 
 
 def applies(node: Node, difference: Difference) -> bool:
+    """Return whether a difference between two API versions affects the object."""
     if difference.when in ("given", "new"):
         return any(n.value is not None for n in reach(node, _of_nodes(difference.path)))
     return any(_is(found, difference) for found in _places(node, difference.path))
@@ -68,21 +71,23 @@ def _is(found: Node | None, difference: Difference) -> bool:
 
 
 def _of_nodes(path: str) -> str:
-    """Return a path of the table as `reach` takes it: "a{}.b" for "a.{}.b"."""
+    """Convert a `conversions` table path to the syntax of `reach`: "a.{}.b" becomes "a{}.b"."""
     return path.replace(".{}", "{}")
 
 
 def _told(d: Difference, old: str, new: str) -> str:
     path = _of_nodes(d.path)
     if d.when == "given" and d.to == d.path:
-        return f"{path} is written otherwise in {new}"
+        return f"{path} has a different format in {new}"
     if d.when == "given":
-        return f"{path} is {_of_nodes(d.to)} now" if d.to else f"{path} is gone"
+        return f"{path} has moved to {_of_nodes(d.to)}" if d.to else f"{path} was removed"
     if d.when == "new":
-        return f"{path} is no field of {old}, which drops it; {new} obeys it"
+        return f"{path} is ignored in {old}, but takes effect in {new}"
     if d.when == "value":
-        return f"{path} holds {d.value}: {d.why}"
-    said = f"{path} {_STATE[d.when]}"
+        return f"{path} contains {d.value}: {d.why}"
+    condition = f"{path} {_STATE[d.when]}"
     if len(d.was) > _LONGEST or len(d.is_) > _LONGEST:
-        return f"{said}, which {new} takes otherwise than {old}"
-    return f"{said}: {old} fills in {d.was or 'nothing'}, {new} {d.is_ or 'nothing'}"
+        return f"{condition}, which {new} interprets differently from {old}"
+    return (
+        f"{condition}: the default is {d.was or 'unset'} in {old} and {d.is_ or 'unset'} in {new}"
+    )

@@ -1,5 +1,8 @@
-"""What the apiVersion and kind of an object mean at the target minor: served, removed, too new,
-refused; and what can take their place."""
+"""Check whether the target version serves an object's apiVersion and kind.
+
+An API can be served, deprecated, removed, too new or unknown. Findings suggest a replacement if one
+exists.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +19,22 @@ from pawl.compat.lint.version_change import changes
 from pawl.model.findings import Severity
 
 _NO_RESOURCE = (("v1", "Config"), ("v1", "List"), ("v1", "Status"), ("v1", "DeleteOptions"))
-"""Kinds of built-in groups that no API server serves as a resource: a kubeconfig, and envelopes."""
+"""Built-in kinds that are not API resources: the kubeconfig, and request and response wrappers."""
 
 _VERSION = re.compile(r"v[0-9]+((alpha|beta)[0-9]+)?", re.IGNORECASE)
 _THERE = ("api-deprecated",)
-"""Rules on an API that is served all the same."""
+"""Lint rules that report an API that the target version still serves."""
 
 
 class Versions:
+    """The status of each built-in API in one target minor version, and the lint rule for it."""
+
     def __init__(self, knowledge: Knowledge, target: str) -> None:
         self._knowledge, self.target, self._at = knowledge, target, key(target)
         self._rows = knowledge.by_api
-        self._said = {name: said for name, row in self._rows.items() if (said := self._say(row))}
+        self._said = {
+            name: problem for name, row in self._rows.items() if (problem := self._say(row))
+        }
 
     def _say(self, row: Api) -> tuple[Severity, str] | None:
         at = self._at
@@ -43,8 +50,10 @@ class Versions:
 
     @functools.cached_property
     def served(self) -> tuple[str, ...]:
-        """What the target serves by default, as a chart asks for it: "apps/v1",
-        "apps/v1/Deployment"."""
+        """The APIs that the target serves by default, in the format of Helm capabilities.
+
+        Examples are "apps/v1" and "apps/v1/Deployment".
+        """
         rows = [
             r for n, r in self._rows.items() if n not in self._said or self._said[n][1] in _THERE
         ]
@@ -53,7 +62,7 @@ class Versions:
 
     @functools.cached_property
     def gone(self) -> frozenset[str]:
-        """The apiVersions with an object that the target does not serve any more."""
+        """The apiVersions that have at least one kind that the target version no longer serves."""
         rows = self._rows
         return frozenset(
             name[0]
@@ -62,17 +71,19 @@ class Versions:
         )
 
     def removed(self, api_version: str, kind: str) -> str:
-        """Return the minor that removed an API, "" unless the target is that or a later one."""
-        said = self._said.get((api_version, kind))
-        return self._rows[api_version, kind].removed if said and said[1] == "api-removed" else ""
+        """Return the minor version that removed an API, or "" if the target predates that."""
+        problem = self._said.get((api_version, kind))
+        return (
+            self._rows[api_version, kind].removed if problem and problem[1] == "api-removed" else ""
+        )
 
     @functools.cached_property
     def resources(self) -> tuple[Api, ...]:
-        """Return every resource in every version that a release has served."""
+        """Return every built-in resource in every API version that any known release has served."""
         return tuple(r for r in self._rows.values() if r.resource and r.what != "subresource")
 
     def last_served(self, group: str, kind: str) -> str:
-        """Return the minor that removed the last version of a built-in kind, or ""."""
+        """Return the minor version that removed a kind from its API group entirely, or ""."""
         rows = self._by_group.get((group, kind), ())
         if not rows or any(key(row.removed) > self._at for row in rows):
             return ""
@@ -80,7 +91,7 @@ class Versions:
 
     @functools.cached_property
     def _by_group(self) -> dict[tuple[str, str], list[Api]]:
-        """By kind, and by resource too."""
+        """The API rows, indexed by both (group, kind) and (group, resource)."""
         found: dict[tuple[str, str], list[Api]] = {}
         for row in self._rows.values():
             if row.what == "object":
@@ -90,24 +101,29 @@ class Versions:
 
     @functools.cached_property
     def _alike(self) -> dict[str, Api]:
-        """Kind in small letters -> its newest row that the target serves."""
+        """The newest API that the target version serves for each kind, by lowercase kind."""
         rows = [r for r in self._rows.values() if r.what == "object" and self._say(r) is None]
         return {r.kind.lower(): r for r in sorted(rows, key=lambda r: key(r.introduced or "0.0"))}
 
     @functools.cached_property
     def moved(self) -> dict[tuple[str, str], tuple[str, str]]:
-        """(group, resource) that has no version left -> the minor in which the last one went, and
-        the group that has the resource now."""
-        here = {r.resource: r.group for r in self._rows.values() if self._living(r)}
+        """The resources that have moved to another API group.
+
+        Maps the old (group, resource) to the minor version that removed it and to its new group.
+        """
+        current_groups = {r.resource: r.group for r in self._rows.values() if self._living(r)}
         return {
-            (row.group, row.resource): (self.last_served(row.group, row.kind), here[row.resource])
+            (row.group, row.resource): (
+                self.last_served(row.group, row.kind),
+                current_groups[row.resource],
+            )
             for row in self._rows.values()
-            if row.resource in here and self.last_served(row.group, row.kind)
+            if row.resource in current_groups and self.last_served(row.group, row.kind)
         }
 
     def _living(self, row: Api) -> bool:
-        said = self._say(row)
-        return row.what == "object" and (said is None or said[1] in _THERE)
+        problem = self._say(row)
+        return row.what == "object" and (problem is None or problem[1] in _THERE)
 
     def kind(self, api_version: str, resource: str) -> str:
         """Return the kind of a resource, or the resource's own name if it is unknown."""
@@ -119,7 +135,7 @@ class Versions:
         return {(r.api_version, r.resource): r.kind for r in rows if r.what != "subresource"}
 
     def may(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Whether there is something to say of every object of this kind."""
+        """Return whether this apiVersion and kind may cause a finding, regardless of content."""
         del text
         name = api_version, kind
         return name in self._said or (name not in self._rows and self._suspect(api_version))
@@ -130,41 +146,43 @@ class Versions:
 
     def findings(self, about: ObjectInfo) -> Iterator[LintFinding]:
         name = about.api_version, about.kind
-        if said := self._said.get(name):
-            yield self._finding(about, self._rows[name], *said)
+        if problem := self._said.get(name):
+            yield self._finding(about, self._rows[name], *problem)
         elif name not in self._rows and (found := self._unknown(about)):
             yield found
 
     def _unknown(self, about: ObjectInfo) -> LintFinding | None:
-        """Return the finding about a kind that no release served, or None.
+        """Return a finding for a kind that no Kubernetes release has served, or None.
 
-        The API server refuses it for certain if the group has no dot, because custom resources need
-        one (apiextensions, validation.go). Files of other programs have an apiVersion too
-        (skaffold/v1, openslo/v1), so an unknown group or version says nothing, unless the kind is
-        known to belong to a group.
+        The API server always rejects such an object if its group has no dot, because CRD groups
+        require one (apiextensions, validation.go). Other tools also use apiVersion in their files
+        (skaffold/v1, openslo/v1), so an unknown group or version is reported only if the kind is
+        known to belong to an API group.
         """
         if (about.api_version, about.kind) in _NO_RESOURCE or not self._suspect(about.api_version):
             return None
         group, _, version = about.api_version.rpartition("/")
         if version in self._knowledge.built_in_groups and not about.part:
             group = version  # "apps", without a version
-        like = self._alike.get(about.kind.lower())
-        ours = group in self._knowledge.built_in_groups
-        if not (ours and group) and not (_VERSION.fullmatch(version) and (like or version == "v1")):
+        similar = self._alike.get(about.kind.lower())
+        is_built_in = group in self._knowledge.built_in_groups
+        if not (is_built_in and group) and not (
+            _VERSION.fullmatch(version) and (similar or version == "v1")
+        ):
             return None
-        if not ours and group != "core" and not (like and like.group):
+        if not is_built_in and group != "core" and not (similar and similar.group):
             return None
-        hint = f"; did you mean {like.name}?" if like else ""
-        if ("." not in group and (group or like)) or (like and like.group == group):
-            severity, why = Severity.BLOCKER, "the API server refuses it"
+        hint = f"; did you mean {similar.name}?" if similar else ""
+        if ("." not in group and (group or similar)) or (similar and similar.group == group):
+            severity, why = Severity.BLOCKER, "the API server rejects it"
         else:
-            severity, why = Severity.WARNING, "a typing mistake, or a custom resource"
+            severity, why = Severity.WARNING, "this is either a typo or a custom resource"
         return about.finding(
             "api-unknown",
             severity,
-            f"no Kubernetes from {self._knowledge.oldest} to {self._knowledge.newest} served "
-            f"{about.api_version} {about.kind}: {why}{hint}",
-            replacement=like.api_version if like else "",
+            f"no Kubernetes version from {self._knowledge.oldest} to {self._knowledge.newest} "
+            f"serves {about.api_version} {about.kind}: {why}{hint}",
+            replacement=similar.api_version if similar else "",
         )
 
     def _finding(self, about: ObjectInfo, row: Api, severity: Severity, rule: str) -> LintFinding:
@@ -174,7 +192,7 @@ class Versions:
                 message = f"{row.name} is removed in {row.removed}"
                 minor = row.removed
             case "api-too-new":
-                message = f"{row.name} exists only from {row.introduced} on"
+                message = f"{row.name} exists only in {row.introduced} and later"
                 minor, best = row.introduced, None
             case "api-off-by-default":
                 message = f"{row.name} is {row.stage} and off by default in {self.target}"
@@ -185,40 +203,40 @@ class Versions:
                 message = f"{row.name} is deprecated since {row.deprecated}"
                 minor = row.announced
                 if row.announced:
-                    message += f" and is to be removed in {row.announced}"
+                    message += f" and will be removed in {row.announced}"
         if best is None:
-            nothing = " and nothing takes its place" if rule == "api-removed" else ""
+            suffix = " and has no replacement" if rule == "api-removed" else ""
             return about.finding(
-                rule, severity, message + nothing, minor=minor, change="none", note=row.behaviour
+                rule, severity, message + suffix, minor=minor, change="none", note=row.behaviour
             )
-        told = self._changes(about, row, best)
-        same = told == () and not row.by_hand
-        if same:
+        field_changes = self._changes(about, row, best)
+        is_equivalent = field_changes == () and not row.by_hand
+        if is_equivalent:
             message += f"; use {best.api}, only the apiVersion changes"
-        elif told:
+        elif field_changes:
             message += f"; use {best.api}, fields change too"
         elif row.by_hand:
-            message += f"; use {best.api}, which asks for more"
+            message += f"; use {best.api}, which has additional requirements"
         else:
-            message += f"; use {best.api}, and compare the fields by hand"
+            message += f"; use {best.api}, and compare the fields manually"
         return about.finding(
             rule,
             severity,
             message,
             minor=minor,
             replacement=best.api,
-            change="version" if same else "fields",
-            fields=told or (),
-            note="" if same else row.behaviour,
-            fixable=same and not about.inside,
+            change="version" if is_equivalent else "fields",
+            fields=field_changes or (),
+            note="" if is_equivalent else row.behaviour,
+            fixable=is_equivalent and not about.inside,
         )
 
     def _changes(self, about: ObjectInfo, row: Api, best: Candidate) -> tuple[str, ...] | None:
-        """Return what changes for this object; None if the two versions were never compared."""
+        """Return the field changes for an object, or None if its versions cannot be compared."""
         if " " in best.api or (about.part and len(about.node.children()) == 2):
-            return None  # another kind, or the head of a template: nothing to compare
+            return None  # a different kind, or only a template's apiVersion and kind
         name = f"{row.group}/{row.version}/{row.kind}"
         differences = self._knowledge.conversions.get((name, best.api))
         if differences is not None:
             return changes(about.node, differences, row.api_version, best.api, about.part)
-        return () if best.compatible and not row.candidates else None  # a user's own row
+        return () if best.compatible and not row.candidates else None  # a user-defined row

@@ -1,4 +1,4 @@
-"""Volumes of in-tree plugins that are gone, and that no CSI driver takes over."""
+"""Detect volumes that use removed in-tree plugins for which there is no CSI migration."""
 
 from __future__ import annotations
 
@@ -22,16 +22,18 @@ _KEYS = {
     "kubernetes.io/scaleio": "scaleIO",
     "kubernetes.io/storageos": "storageos",
 }
-"""Plugins whose volumes no CSI driver takes over: plugin -> its key in a volume source. The others
-(cloud disks, vSphere, Portworx) are migrated to CSI and stay valid."""
+"""The volume source key of each in-tree plugin that has no CSI migration.
 
-_INSTEAD = {"gitRepo": "clone it in an init container, into an emptyDir"}
-"""What to do, where it is not to move data to a CSI driver."""
+Volumes of the other plugins (cloud disks, vSphere, Portworx) are migrated to CSI and remain valid.
+"""
+
+_INSTEAD = {"gitRepo": "clone the repository into an emptyDir with an init container"}
+"""The remedy for volume types that cannot be replaced with a CSI driver."""
 
 _KINDS = ("PersistentVolume", "StorageClass")
 
 TEMPLATES = ("spec", "spec.template.spec", "spec.jobTemplate.spec.template.spec", "template.spec")
-"""Where the spec of a pod stands, in all that make one."""
+"""The paths of the pod spec in pods and in all kinds that create pods."""
 
 
 class Volumes:
@@ -64,11 +66,11 @@ class Volumes:
     def _finding(
         self, about: ObjectInfo, word: str, name: str, minor: str, node: Node
     ) -> LintFinding:
-        how = "is off by default from" if word == "gitRepo" else "was removed in"
+        how = "is disabled by default since" if word == "gitRepo" else "was removed in"
         return about.finding(
             "volume-removed",
             Severity.BLOCKER,
-            f"the in-tree volume plugin {name} {how} {minor}{' on' * (word == 'gitRepo')}: the "
+            f"the in-tree volume plugin {name} {how} {minor}: the "
             f"volume cannot be mounted; {_INSTEAD.get(word, 'move the data to a CSI driver')}",
             minor=minor,
             line=node.line,

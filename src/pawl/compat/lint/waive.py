@@ -1,4 +1,7 @@
-"""Waivers: a finding accepted by a named owner until a date. Shown always, hidden never."""
+"""Waivers, with which a named owner accepts a lint finding until an expiry date.
+
+Waived findings are still shown in the report.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +15,14 @@ from pawl.compat.lint.paths import matches
 from pawl.model import accept
 
 NOT_READ = "not-read"
-"""Instead of a rule: the waiver covers files that could not be read."""
+"""The rule name for waiving files that could not be read."""
 
 
 class Waiver(accept.Accepted, frozen=True, kw_only=True):
-    """`rule` must match exactly; the other patterns (shell style) match everything when left
-    out."""
+    """A waiver for lint findings.
+
+    `rule` must match exactly. The other fields are shell patterns that match everything by default.
+    """
 
     rule: str
     path: str = "*"
@@ -40,26 +45,29 @@ class Waiver(accept.Accepted, frozen=True, kw_only=True):
 
 
 def decode(data: object, where: str, rules: Collection[str]) -> tuple[Waiver, ...]:
-    """Return the waivers by rule of a parsed file; it may hold waivers of findings by code too.
+    """Return the lint waivers in a parsed waiver file, which may also waive findings by code.
 
-    `rules` are those of lint and scan; what scan finds on hosts has its code for a rule. Raises
-    ConfigError with every mistake at once.
+    Args:
+        rules: The valid lint and scan rule names. Scan findings on hosts use their code as the rule
+            name.
+
+    Raises:
+        ConfigError: The file is invalid. The error lists every problem.
     """
 
-    def wrong(waiver: Waiver) -> str:
+    def validation_error(waiver: Waiver) -> str:
         known = waiver.rule in (*rules, NOT_READ) or waiver.rule.startswith("PAWL-")
         return "" if known else f"there is no rule {waiver.rule!r}"
 
-    return accept.entries(data, where, Waiver, "rule", wrong)
+    return accept.entries(data, where, Waiver, "rule", validation_error)
 
 
 def apply(report: Report, waivers: Sequence[Waiver], today: str) -> Report:
-    """Return the report with what is waived on `today` marked, and notes on waivers that do
-    nothing."""
-    both = (*report.findings, *report.not_read)
-    marked, _, over, idle = accept.mark(both, waivers, today)
-    notes = [f"{_about(w)} expired on {w.expires}" for w in over]
-    notes += [f"{_about(w)} covers nothing here" for w in idle]
+    """Mark the findings that are waived on `today`, and add notes on expired or unused waivers."""
+    entries = (*report.findings, *report.not_read)
+    marked, _, expired, unused = accept.mark(entries, waivers, today)
+    notes = [f"{_about(w)} expired on {w.expires}" for w in expired]
+    notes += [f"{_about(w)} matches no finding" for w in unused]
     return msgspec.structs.replace(
         report,
         findings=tuple(f for f in marked if isinstance(f, LintFinding)),

@@ -1,4 +1,4 @@
-"""`InventorySource` over the Kubernetes API, the hosts and audit logs."""
+"""The `InventorySource` adapter, which reads the Kubernetes API, the hosts and audit logs."""
 
 from pawl.compat.adapters.inventory.source import LiveInventory
 

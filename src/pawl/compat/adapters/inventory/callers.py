@@ -1,5 +1,8 @@
-"""Who called the API, by audit logs, and which deprecated APIs were called, by the API servers' own
-metric: the same reading as a scan's, summed up for each client. pawl's own calls are left out."""
+"""Collect API clients from audit logs, and deprecated API requests from API server metrics.
+
+These are the same sources that `pawl scan` reads, aggregated by client. Requests made by pawl
+itself are excluded.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,12 @@ from pawl.model.facts.cluster import Unread
 
 
 class Called(msgspec.Struct, frozen=True, kw_only=True):
-    """`logged`: any audit log was read. `requested` is what `InventoryFacts.requested` holds."""
+    """The API clients and deprecated API requests found in audit logs and metrics.
+
+    Attributes:
+        logged: Whether at least one audit log was read.
+        requested: The requested deprecated APIs, in the format of `InventoryFacts.requested`.
+    """
 
     calls: tuple[Call, ...]
     logged: bool
@@ -29,7 +37,12 @@ class Called(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def read(client: KubeClient, logs: Logs, servers: Sequence[tuple[str, str]]) -> Called:
-    """`servers` are (host, URL) of API servers: each counts for itself since its start."""
+    """Read the audit logs and the deprecated API metric of each API server.
+
+    Args:
+        servers: The (host, URL) of each API server. Each server only counts the requests that it
+            has handled since it started.
+    """
     found = [fact async for facts in logs.read() for fact in facts]
     for facts in await asyncio.gather(*(metrics.read(client, host, url) for host, url in servers)):
         found += facts
@@ -37,7 +50,7 @@ async def read(client: KubeClient, logs: Logs, servers: Sequence[tuple[str, str]
 
 
 def told(found: Sequence[ScanFact]) -> Called:
-    """Return what an inventory keeps of a scan's facts."""
+    """Aggregate the facts from an API usage scan into the summary that the inventory needs."""
     calls = [f for f in found if isinstance(f, ApiCall)]
     return Called(
         calls=_by_client(calls),
@@ -50,7 +63,7 @@ def told(found: Sequence[ScanFact]) -> Called:
 
 
 def _by_client(calls: Sequence[ApiCall]) -> tuple[Call, ...]:
-    """Return one fact for each user and user agent, of all hosts and APIs."""
+    """Return one `Call` for each user and user agent, aggregated over all hosts and APIs."""
     clients: dict[tuple[str, str], list[ApiCall]] = defaultdict(list)
     for call in calls:
         if not call.agent.startswith(OWN_AGENT):
@@ -59,11 +72,17 @@ def _by_client(calls: Sequence[ApiCall]) -> tuple[Call, ...]:
         Call(
             user=user,
             agent=agent,
-            count=sum(c.count for c in own),
-            last=max(c.last for c in own),
+            count=sum(c.count for c in client_calls),
+            last=max(c.last for c in client_calls),
             deprecated=tuple(
-                sorted({(f"{c.api_version}/{c.resource}", c.removed) for c in own if c.deprecated})
+                sorted(
+                    {
+                        (f"{c.api_version}/{c.resource}", c.removed)
+                        for c in client_calls
+                        if c.deprecated
+                    }
+                )
             ),
         )
-        for (user, agent), own in clients.items()
+        for (user, agent), client_calls in clients.items()
     )

@@ -1,4 +1,4 @@
-"""Go build information of a local file: an executable, or every executable in an image archive."""
+"""Read Go build information from a local binary, or from every binary in an image archive."""
 
 from __future__ import annotations
 
@@ -14,9 +14,14 @@ from pawl.model.errors import ConfigError
 
 
 def binaries(path: Path) -> tuple[Binary, ...]:
-    """Of an executable, or of a tar archive: a file system, or an image as `docker save` and
-    `ctr images export` write it (layers are archives within). Raises ConfigError when there is no
-    Go program in it."""
+    """Return the build information of a Go binary, or of every Go binary in a tar archive.
+
+    The archive can contain a file system, or a container image with nested layer archives as
+    written by `docker save` and `ctr images export`.
+
+    Raises:
+        ConfigError: The file cannot be read or contains no Go binary.
+    """
     try:
         with path.open("rb") as file:
             if tarfile.is_tarfile(file):
@@ -24,7 +29,7 @@ def binaries(path: Path) -> tuple[Binary, ...]:
                 found = tuple(_archive(file, str(path)))
                 if found:
                     return found
-                raise ConfigError(str(path), ["there is no Go program in this archive"])
+                raise ConfigError(str(path), ["the archive contains no Go binary"])
             file.seek(0)
             return (fact(pull(file), str(path)),)
     except OSError as error:
@@ -36,14 +41,14 @@ def binaries(path: Path) -> tuple[Binary, ...]:
 
 
 def pull(file: BinaryIO) -> gobuild.BuildInfo:
-    """Drive the reader over a seekable file. Raises NotGo."""
-    reading = gobuild.read()
-    wanted = next(reading)
+    """Read Go build information from a seekable file. Raises `NotGo` if the file has none."""
+    parser = gobuild.read()
+    byte_range = next(parser)
     while True:
-        at, length = wanted
-        file.seek(at)
+        offset, length = byte_range
+        file.seek(offset)
         try:
-            wanted = reading.send(file.read(length))
+            byte_range = parser.send(file.read(length))
         except StopIteration as done:
             info: gobuild.BuildInfo = done.value
             return info
@@ -74,7 +79,8 @@ def _archive(file: BinaryIO, name: str, depth: int = 0) -> Iterator[Binary]:
             inner.seek(0)
             where = f"{name}:{member.name}"
             if head == b"\x7fELF":
-                # A compressed archive seeks by reading anew: hold this one file instead.
+                # Seeking in a compressed archive decompresses it again, so buffer this file in
+                # memory.
                 try:
                     yield fact(pull(io.BytesIO(inner.read())), where)
                 except gobuild.NotGo:

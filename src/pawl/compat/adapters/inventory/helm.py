@@ -1,4 +1,4 @@
-"""Which chart each Helm release is of: its name, versions and constraint, never a value."""
+"""Read the chart name, versions and kubeVersion of each Helm release, but never its values."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from pawl.model.facts.cluster import Unread
 
 
 async def read(client: KubeClient) -> tuple[tuple[Release, ...], tuple[Unread, ...]]:
-    """Return the newest revision of every installed release, and what could not be read."""
+    """Return the latest revision of every Helm release, and the sources that could not be read."""
     found: dict[str, Release] = {}
     unread: list[Unread] = []
-    async for got in each(client, chart_of):
-        if isinstance(got, Missed):
-            unread.append(Unread(source=got.where, why=got.why))
-        elif isinstance(got, tuple):
-            revision, chart = got
+    async for result in each(client, chart_of):
+        if isinstance(result, Missed):
+            unread.append(Unread(source=result.where, why=result.why))
+        elif isinstance(result, tuple):
+            revision, chart = result
             release = Release(
                 namespace=revision.namespace,
                 name=revision.release,

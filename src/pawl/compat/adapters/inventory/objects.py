@@ -1,4 +1,4 @@
-"""The parts of objects that an inventory reads, and nothing else of them."""
+"""Partial Kubernetes object schemas with only the fields that the inventory needs."""
 
 from __future__ import annotations
 
@@ -40,8 +40,11 @@ class PodSpecPart(PlacePart, frozen=True, kw_only=True):
 
     @property
     def token(self) -> bool | None:
-        """A projected token counts, whatever `automountServiceAccountToken` says; the one that
-        admission adds to each pod is named kube-api-access and is not in templates."""
+        """Whether the pod gets a service account token, or None if the pod spec leaves it unset.
+
+        A projected token counts regardless of `automountServiceAccountToken`. The kube-api-access
+        volume that admission adds to each pod does not appear in pod templates.
+        """
         for volume in self.volumes or ():
             sources = (volume.projected.sources if volume.projected else None) or ()
             if any(s.service_account_token for s in sources):

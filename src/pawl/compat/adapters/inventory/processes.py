@@ -1,8 +1,9 @@
-"""The programs that pods run, read on their nodes: client-go's version without any registry.
+"""Find the client-go version of running pods by inspecting their binaries on the nodes.
 
-One command for each host lists the processes whose cgroup belongs to a wanted pod; then a few
-kilobytes of /proc/PID/exe are read, where Go's build information lies. At most one pod of each
-workload is looked at, at most `MOST` processes of a host, nothing of memory or environment.
+This needs no access to an image registry. One command per host lists the processes whose cgroup
+belongs to a selected pod. pawl then reads the few kilobytes of /proc/PID/exe that contain the Go
+build information. It inspects at most one pod per workload and `MOST` processes per host, and never
+reads process memory or environment variables.
 """
 
 from __future__ import annotations
@@ -38,39 +39,43 @@ async def read(
     *,
     proc: str = "/proc",
 ) -> Answer:
-    """`hosts` maps a node's name to its host's. Pods on other nodes are passed over: there is no
-    way to them, and their workloads' client-go stays unknown."""
-    wanted: dict[str, dict[str, str]] = defaultdict(dict)
+    """Return the main Go binary of each workload, and the sources that could not be read.
+
+    Args:
+        hosts: Host names by node name. Pods on other nodes are skipped because pawl cannot connect
+            to those nodes, so their client-go version remains unknown.
+    """
+    pods_by_host: dict[str, dict[str, str]] = defaultdict(dict)
     for workload in workloads:
         for uid, node in workload.pods:
             if node in hosts:
-                wanted[hosts[node]][uid] = workload.ref
+                pods_by_host[hosts[node]][uid] = workload.ref
                 break
-    done = await asyncio.gather(
-        *(_host(connections, host, pods, proc) for host, pods in sorted(wanted.items()))
+    results = await asyncio.gather(
+        *(_host(connections, host, pods, proc) for host, pods in sorted(pods_by_host.items()))
     )
     found: dict[str, Binary] = {}
-    for binaries, _ in done:
+    for binaries, _ in results:
         for binary in binaries:
-            held = found.get(binary.workload)
-            if held is None or (binary.client_go and not held.client_go):
+            previous = found.get(binary.workload)
+            if previous is None or (binary.client_go and not previous.client_go):
                 found[binary.workload] = binary
-    return tuple(found.values()), tuple(u for _, unread in done for u in unread)
+    return tuple(found.values()), tuple(u for _, unread in results for u in unread)
 
 
 async def _host(
     connections: Connections, host: str, pods: Mapping[str, str], proc: str
 ) -> tuple[list[Binary], list[Unread]]:
-    source = f"programs of pods on {host}"
+    source = f"binaries of pods on {host}"
     argv = ["/bin/sh", "-s", "--", proc, str(MOST), *pods]
     try:
-        ran = await connections.run(host, argv, timeout=SECONDS, stdin=SCRIPT)
-        if ran.code != 0:
-            why = ran.said or f"the listing ended with code {ran.code}"
-            return [], [Unread(source=source, why=why)]
-        lines = [line.split("\t") for line in ran.out.split("\n")]
-        told = [(p, u, x) for p, u, x in (li for li in lines if len(li) == 3)]
-        processes = [(p, u, x) for p, u, x in told if p.isdecimal() and u in pods]
+        result = await connections.run(host, argv, timeout=SECONDS, stdin=SCRIPT)
+        if result.code != 0:
+            reason = result.said or f"listing the processes failed with exit code {result.code}"
+            return [], [Unread(source=source, why=reason)]
+        lines = [line.split("\t") for line in result.out.split("\n")]
+        rows = [(p, u, x) for p, u, x in (li for li in lines if len(li) == 3)]
+        processes = [(p, u, x) for p, u, x in rows if p.isdecimal() and u in pods]
         with answer_of(host):
             return await _programs(connections, host, pods, processes, proc)
     except PawlError as error:
@@ -93,37 +98,40 @@ async def _programs(
                 continue
             try:
                 info = await _pull(reader, pid)
-            except (gobuild.NotGo, ProcessLookupError):  # it may have ended since
+            except (gobuild.NotGo, ProcessLookupError):  # the process may have exited
                 continue
             except PermissionError:
                 denied += 1
                 continue
             found.append(fact(info, executable, workload=pods[uid], where=host))
     if denied:
-        why = f"{denied} programs cannot be read there, not even by root"
-        return found, [Unread(source=f"programs of pods on {host}", why=why)]
+        why = f"{denied} binaries are not readable, even as root"
+        return found, [Unread(source=f"binaries of pods on {host}", why=why)]
     return found, []
 
 
 async def _pull(reader: asyncssh.SSHClientProcess[bytes], pid: str) -> gobuild.BuildInfo:
-    """Read the build information of a process.
+    """Read the Go build information of a process through the remote range reader.
 
-    Raises `ProcessLookupError` if the process has ended, `PermissionError`, `NotGo`.
+    Raises:
+        ProcessLookupError: The process has exited.
+        PermissionError: The binary is not readable.
+        NotGo: The binary has no Go build information.
     """
-    reading = gobuild.read()
-    wanted = next(reading)
+    parser = gobuild.read()
+    byte_range = next(parser)
     while True:
-        at, length = wanted
-        reader.stdin.write(f"{pid} {at} {length}\n".encode())
-        said = (await reader.stdout.readline()).strip()
-        if not said:
-            raise Unreachable("the reading of programs there broke off")
-        if said == b"gone":
+        offset, length = byte_range
+        reader.stdin.write(f"{pid} {offset} {length}\n".encode())
+        response = (await reader.stdout.readline()).strip()
+        if not response:
+            raise Unreachable("the command that reads pod binaries exited unexpectedly")
+        if response == b"gone":
             raise ProcessLookupError(pid)
-        if not said.startswith(b"+"):
+        if not response.startswith(b"+"):
             raise PermissionError(pid)
         try:
-            wanted = reading.send(base64.b64decode(said[1:]))
+            byte_range = parser.send(base64.b64decode(response[1:]))
         except StopIteration as done:
             info: gobuild.BuildInfo = done.value
             return info

@@ -1,6 +1,6 @@
-# Programs of pods on this host, for pawl's inventory: "pid<TAB>pod-uid<TAB>executable" lines.
-# Reads only. The pod's UID stands in its cgroup's path, with - (cgroupfs) or _ (systemd).
-# usage: sh -s -- PROC MOST UID [UID]...
+# List the binaries that pods run on this host, as "pid<TAB>pod-uid<TAB>executable" lines.
+# Read-only. The cgroup path contains the pod UID, separated by - (cgroupfs) or _ (systemd).
+# usage: sh -s -- PROC MAX_PROCESSES UID [UID]...
 proc=$1 most=$2
 shift 2
 # A process belongs to the outermost pod in its cgroup path. A container may be able to name the cgroups below its own.

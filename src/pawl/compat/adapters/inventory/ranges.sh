@@ -1,6 +1,6 @@
-# Pieces of programs that run on this host. For each line "PID OFFSET LENGTH" on standard input one
-# line on standard output: "+" with the bytes in base64 (fewer at the file's end), "gone" for a process
-# that has ended, "unreadable". Reads only.
+# Read byte ranges from the binaries of running processes. Read-only.
+# For each "PID OFFSET LENGTH" line on standard input, print one line: "+" followed by the bytes in
+# base64 (fewer at the end of the file), "gone" if the process has exited, or "unreadable".
 # usage: sh -c THIS sh PROC
 proc=$1
 while read -r pid offset length; do

@@ -1,7 +1,8 @@
-"""`InventorySource` over a live cluster. Each part fails for itself and is then listed as unread.
+"""The `InventorySource` adapter for a live cluster.
 
-Only versions that every supported API server serves by default are asked for, under pawl's own user
-agent, so that an inventory never shows up in the signals that a scan reads.
+If one source fails, it is reported as unavailable and the others are still read. Requests use
+pawl's own user agent, and only API versions that every supported API server serves by default.
+Taking an inventory therefore never adds to the deprecated API usage that `pawl scan` reports.
 """
 
 from __future__ import annotations
@@ -41,9 +42,14 @@ DEFAULTS = ("kubernetes.io/bootstrapping", "rbac-defaults")
 
 
 class LiveInventory:
-    """`servers` are the API servers' own URLs (none: the common endpoint is asked for its version).
-    `logs` are its audit logs; `binaries` reads programs, where there is a way to them. `counting`
-    are (host, URL) of the API servers whose metric of deprecated calls is read."""
+    """Collects inventory facts from a live cluster.
+
+    Args:
+        servers: The URL of each API server. If empty, the version is read from the shared endpoint.
+        logs: The cluster's audit logs.
+        binaries: A function that inspects the workloads' binaries, if the nodes are accessible.
+        counting: The (host, URL) of each API server whose deprecated API metric is read.
+    """
 
     def __init__(
         self,
@@ -66,29 +72,31 @@ class LiveInventory:
             part(kind, workloads.controllers(self._client, kind), ([], []))
             for kind in workloads.CONTROLLERS
         ]
-        every = self._client.every
-        accounts, spaces, crds = await asyncio.gather(
-            part("service accounts", every(PATHS["ServiceAccount"], Account), []),
-            part("namespaces", every(PATHS["Namespace"], NamespacePart), []),
+        list_all = self._client.every
+        accounts, namespaces, crds = await asyncio.gather(
+            part("service accounts", list_all(PATHS["ServiceAccount"], Account), []),
+            part("namespaces", list_all(PATHS["Namespace"], NamespacePart), []),
             part(
                 "custom resource definitions",
-                every(PATHS["CustomResourceDefinition"], CrdObject, FEW),
+                list_all(PATHS["CustomResourceDefinition"], CrdObject, FEW),
                 [],
             ),
         )
         roles = await part("roles", self._roles(), ())
         bindings = await part("role bindings", self._bindings(), ())
         found: list[WorkloadFact] = []
-        configured: list[tuple[str, str]] = []
+        corefile_refs: list[tuple[str, str]] = []
         for facts, maps in await asyncio.gather(*kinds):
             found += facts
-            configured += maps
+            corefile_refs += maps
         running, others = await part("pods", workloads.pods(self._client), ({}, []))
         every_workload = workloads.with_pods([*found, *others], running)
-        releases, no_charts = await helm.read(self._client)
-        called = await callers.read(self._client, self._logs, self._counting)
-        binaries, no_programs = await self._binaries(every_workload) if self._binaries else ((), ())
-        unread += [*no_charts, *called.unread, *no_programs]
+        releases, helm_unread = await helm.read(self._client)
+        caller_summary = await callers.read(self._client, self._logs, self._counting)
+        binaries, binaries_unread = (
+            await self._binaries(every_workload) if self._binaries else ((), ())
+        )
+        unread += [*helm_unread, *caller_summary.unread, *binaries_unread]
         return InventoryFacts(
             server=server,
             workloads=every_workload,
@@ -103,21 +111,21 @@ class LiveInventory:
             bindings=bindings,
             namespace_owners={
                 n.metadata.name: owner
-                for n in spaces
+                for n in namespaces
                 if (owner := owner_of(n.metadata.annotations, n.metadata.labels))
             },
             releases=releases,
             crds=tuple(_crd(c) for c in crds),
-            calls=called.calls,
-            calls_read=called.logged,
-            requested=called.requested,
+            calls=caller_summary.calls,
+            calls_read=caller_summary.logged,
+            requested=caller_summary.requested,
             binaries=binaries,
-            corefiles=await self._corefiles(sorted(set(configured)), unread),
+            corefiles=await self._corefiles(sorted(set(corefile_refs)), unread),
             unread=tuple(unread),
         )
 
     async def _version(self, unread: list[Unread]) -> str:
-        """Return the version of the oldest API server, because a hop begins there."""
+        """Return the version of the oldest API server, which is where the upgrade starts."""
         found: list[str] = []
         for base in self._servers or ("",):
             try:
@@ -131,24 +139,24 @@ class LiveInventory:
                 Version.parse(info.git_version)
             except ValueError as error:
                 source = f"the API server at {base or self._client.addresses[0]}"
-                unread.append(Unread(source=source, why=f"says of its version: {error}"))
+                unread.append(Unread(source=source, why=f"returned an invalid version: {error}"))
                 continue
             found.append(info.git_version.removeprefix("v"))
         return min(found, key=Version.parse, default="")
 
     async def _roles(self) -> tuple[Role, ...]:
-        cluster, spaced = await asyncio.gather(
+        cluster, namespaced = await asyncio.gather(
             self._client.every(PATHS["ClusterRole"], RoleObject),
             self._client.every(PATHS["Role"], RoleObject),
         )
-        return tuple(_role(r) for r in (*cluster, *spaced))
+        return tuple(_role(r) for r in (*cluster, *namespaced))
 
     async def _bindings(self) -> tuple[Binding, ...]:
-        cluster, spaced = await asyncio.gather(
+        cluster, namespaced = await asyncio.gather(
             self._client.every(PATHS["ClusterRoleBinding"], BindingObject),
             self._client.every(PATHS["RoleBinding"], BindingObject),
         )
-        return tuple(_binding(b) for b in (*cluster, *spaced))
+        return tuple(_binding(b) for b in (*cluster, *namespaced))
 
     async def _corefiles(
         self, wanted: Sequence[tuple[str, str]], unread: list[Unread]
@@ -157,23 +165,23 @@ class LiveInventory:
         for namespace, name in wanted:
             try:
                 path = object_path(namespace, "ConfigMap", name)
-                held = await self._client.get(path, ConfigMapPart)
+                config_map = await self._client.get(path, ConfigMapPart)
             except PawlError as error:
                 unread.append(Unread(source=f"ConfigMap {namespace}/{name}", why=str(error)))
                 continue
-            if text := (held.data or {}).get("Corefile", ""):
+            if text := (config_map.data or {}).get("Corefile", ""):
                 found.append(CorefileText(namespace=namespace, name=name, text=text))
         return tuple(found)
 
 
 def _role(role: RoleObject) -> Role:
-    gathered = (role.aggregation_rule.selectors if role.aggregation_rule else None) or ()
+    selectors = (role.aggregation_rule.selectors if role.aggregation_rule else None) or ()
     return Role(
         namespace=role.metadata.namespace,
         name=role.metadata.name,
         rules=role.rules or (),
         labels=role.metadata.labels or {},
-        aggregates=tuple(s.match_labels for s in gathered if s.match_labels),
+        aggregates=tuple(s.match_labels for s in selectors if s.match_labels),
     )
 
 

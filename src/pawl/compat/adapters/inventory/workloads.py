@@ -1,4 +1,4 @@
-"""Workloads and the pods that run them, page by page into what is kept."""
+"""List workloads and their pods one page at a time, keeping only the inventory's fields."""
 
 from __future__ import annotations
 
@@ -22,29 +22,33 @@ RELEASE = "meta.helm.sh/release-name"
 RELEASE_NAMESPACE = "meta.helm.sh/release-namespace"
 DNS = ("coredns/coredns", "coredns")
 Key = tuple[str, str, str]
-"""(kind, namespace, name)."""
+"""The (kind, namespace, name) of a workload."""
 
 
 async def controllers(
     client: KubeClient, kind: str
 ) -> tuple[list[WorkloadFact], list[tuple[str, str]]]:
-    """Return the workloads of one kind, and (namespace, name) of ConfigMaps that CoreDNS mounts."""
+    """Return the workloads of one kind, and the (namespace, name) of CoreDNS's ConfigMaps."""
     found: list[WorkloadFact] = []
-    configured: list[tuple[str, str]] = []
+    corefile_refs: list[tuple[str, str]] = []
     async for page in client.pages(PATHS[kind], Controller):
-        for one in page:
-            template = one.spec.pods
+        for controller in page:
+            template = controller.spec.pods
             found.append(
-                _fact(kind, one.metadata, template.spec, template.metadata.labels,
+                _fact(kind, controller.metadata, template.spec, template.metadata.labels,
                       template.metadata.annotations)
             )  # fmt: skip
-            configured += _corefiles(one.metadata.namespace, template.spec)
-    return found, configured
+            corefile_refs += _corefiles(controller.metadata.namespace, template.spec)
+    return found, corefile_refs
 
 
 async def pods(client: KubeClient) -> tuple[dict[Key, list[tuple[str, str]]], list[WorkloadFact]]:
-    """(uid, node) of the running pods of each controller, and as workloads those that none of
-    `CONTROLLERS` stands above: bare and static pods, Jobs, and what other controllers made."""
+    """List all pods and group them by workload.
+
+    Returns:
+        The (UID, node) of each workload's running pods, and the workloads whose kind is not in
+            `CONTROLLERS`: bare pods, static pods, Jobs and pods created by other controllers.
+    """
     running: dict[Key, list[tuple[str, str]]] = defaultdict(list)
     others: dict[Key, WorkloadFact] = {}
     async for page in client.pages(PATHS["Pod"], PodPart):
@@ -75,10 +79,10 @@ def release_of(annotations: dict[str, str] | None) -> str:
 
 
 def _top(pod: PodPart) -> Key:
-    """Return the workload above a pod, or the pod itself.
+    """Return the workload that owns a pod, or the pod itself if it has no controller.
 
-    That is a Deployment in place of its ReplicaSet, and a CronJob in place of its Job. The name of
-    a static pod loses that of its node.
+    A ReplicaSet resolves to its Deployment, and a Job to its CronJob. The node name suffix is
+    removed from the name of a static pod.
     """
     meta = pod.metadata
     owner = meta.controller
@@ -100,21 +104,21 @@ def _fact(
     labels: dict[str, str] | None,
     annotations: dict[str, str] | None,
 ) -> WorkloadFact:
-    """`labels` and `annotations` are the pod template's: they speak where the object is silent."""
-    own = meta.labels or {}
-    every = (*spec.containers, *(spec.init_containers or ()))
+    """Build a workload fact, using the pod template's labels and annotations as a fallback."""
+    object_labels = meta.labels or {}
+    containers = (*spec.containers, *(spec.init_containers or ()))
     return WorkloadFact(
         kind=kind,
         namespace=sys.intern(meta.namespace),
         name=meta.name,
         service_account=spec.service_account or "default",
         token=spec.token,
-        containers=tuple(Container(name=c.name, image=sys.intern(c.image)) for c in every),
+        containers=tuple(Container(name=c.name, image=sys.intern(c.image)) for c in containers),
         owner=owner_of(meta.annotations, meta.labels) or owner_of(annotations, labels),
         release=release_of(meta.annotations),
-        chart=own.get("helm.sh/chart", ""),
-        app=own.get("app.kubernetes.io/name", ""),
-        version_label=own.get("app.kubernetes.io/version", ""),
+        chart=object_labels.get("helm.sh/chart", ""),
+        app=object_labels.get("app.kubernetes.io/name", ""),
+        version_label=object_labels.get("app.kubernetes.io/version", ""),
     )
 
 

@@ -1,1 +1,1 @@
-"""Reading what teams keep in files: manifests, charts, corrections, waivers, changelogs."""
+"""Readers for manifests, Helm charts, release data overrides, waivers and changelogs."""

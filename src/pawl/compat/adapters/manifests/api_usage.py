@@ -1,4 +1,4 @@
-"""Which APIs a set of manifests uses, as evidence for judging release notes."""
+"""Find the APIs that manifests use, to determine which release notes apply to them."""
 
 from __future__ import annotations
 
@@ -14,11 +14,18 @@ from pawl.compat.lint.versions import Versions
 
 
 def uses(paths: Sequence[str], target: str = "") -> tuple[tuple[Use, ...], tuple[str, ...]]:
-    """Every (apiVersion, kind) below `paths` with its file and line, and a sentence for each thing
-    that was not read: what it holds is not known.
+    """Find every (apiVersion, kind) that the manifests in `paths` use.
 
-    Charts are rendered for `target`, a minor (default: the newest that is known). Raises
-    ConfigError for a path that is not there."""
+    Args:
+        target: The minor version to render Helm charts for. Defaults to the newest known version.
+
+    Returns:
+        Each API use with its file and line, and a message for each input that could not be read and
+            therefore may contain more.
+
+    Raises:
+        ConfigError: A path does not exist.
+    """
     minor = ".".join(target.removeprefix("v").split(".")[:2])
     reader = _Uses(Versions(shipped(), minor if shipped().known(minor) else shipped().newest))
     reader.named(*paths)
@@ -27,7 +34,7 @@ def uses(paths: Sequence[str], target: str = "") -> tuple[tuple[Use, ...], tuple
 
 
 class _Uses(Streams):
-    """Collects the kind of every object, and of those that it names."""
+    """Collects the apiVersion and kind of every object and of the objects that it references."""
 
     pipe = "pawl changelog … --manifests -"
     live = "pawl changelog … --config pawl.yaml"
@@ -46,10 +53,12 @@ class _Uses(Streams):
         self.uses.append(Use(api_version, kind, f"{path}:{line}"))
 
     def _object(self, node: Node, path: str) -> None:
-        for each in listed(node):
-            inside = [found.node for found in embedded.objects(each, documents_in)]
-            for one in (each, *inside):
-                if one.text("apiVersion") and one.text("kind"):
-                    self._passed(one.text("apiVersion"), one.text("kind"), path, one.line)
-                for api_version, kind, line in references.named(one, self._versions):
+        for item in listed(node):
+            embedded_nodes = [found.node for found in embedded.objects(item, documents_in)]
+            for candidate in (item, *embedded_nodes):
+                if candidate.text("apiVersion") and candidate.text("kind"):
+                    self._passed(
+                        candidate.text("apiVersion"), candidate.text("kind"), path, candidate.line
+                    )
+                for api_version, kind, line in references.named(candidate, self._versions):
                     self._passed(api_version, kind, path, line)

@@ -1,4 +1,4 @@
-"""CHANGELOG-1.N.md files: from a file, a directory, a cache, or a URL over verified TLS."""
+"""Load CHANGELOG-1.N.md from a file, a directory, the cache, or a URL with TLS verification."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pawl.model.errors import Unreachable
 OFFICIAL = "https://raw.githubusercontent.com/kubernetes/kubernetes/master/CHANGELOG"
 SECONDS = 20.0
 LARGEST = 8_000_000
-"""Bytes. The largest CHANGELOG so far (1.20) has about 0.5 MB."""
+"""The download size limit. The largest CHANGELOG so far (1.20) is about 0.5 MB."""
 
 
 def cache_directory() -> Path:
@@ -21,32 +21,37 @@ def cache_directory() -> Path:
 
 
 def read(minor: str, source: str = "", *, refresh: bool = False) -> tuple[str, str]:
-    """(text, where it came from) of one minor's CHANGELOG.
+    """Return the CHANGELOG text of a Kubernetes minor version and the location it was read from.
 
-    `source` is a file, a directory that holds CHANGELOG-1.N.md, or a base URL; "" takes the cache
-    and then the official place. Raises Unreachable with a sentence when it cannot be had.
+    Args:
+        source: A file, a directory that contains CHANGELOG-1.N.md, or a base URL. If empty, the
+            cache is tried first and then the Kubernetes repository.
+        refresh: Download the file even if it is cached.
+
+    Raises:
+        Unreachable: The CHANGELOG could not be read or downloaded.
     """
     name = f"CHANGELOG-{minor}.md"
     if source and not source.startswith(("https://", "http://")):
         path = Path(source)
         path = path / name if path.is_dir() else path
         if not path.is_dir() and path.name != name and not _holds(path, minor):
-            raise Unreachable(f"{path} holds no notes of Kubernetes {minor}")
+            raise Unreachable(f"{path} contains no release notes for Kubernetes {minor}")
         return _text(path), str(path)
-    kept = cache_directory() / name
-    if not source and not refresh and kept.exists():
-        return _text(kept), str(kept)
+    cached = cache_directory() / name
+    if not source and not refresh and cached.exists():
+        return _text(cached), str(cached)
     base = source or OFFICIAL
     url = base if base.endswith(".md") else f"{base.rstrip('/')}/{name}"
     try:
         data = page(url, most=LARGEST, seconds=SECONDS)
     except Unreachable as error:
-        raise Unreachable(f"{error}; give --source with a file or directory") from error
+        raise Unreachable(f"{error}; use --source to read a local file or directory") from error
     if data is None:
-        raise Unreachable(f"{url} does not exist; give --source with a file or directory")
+        raise Unreachable(f"{url} does not exist; use --source to read a local file or directory")
     if not source:
-        with suppress(OSError):  # a cache that cannot be written takes nothing from the notes
-            write_atomic(kept, data)
+        with suppress(OSError):  # caching is optional, so ignore write errors
+            write_atomic(cached, data)
     return _decoded(data, url), url
 
 

@@ -1,8 +1,8 @@
-"""Keeps what helm made of a chart, for the next time that the same chart is read.
+"""Cache the output of `helm template` between runs.
 
-Rendering takes helm a fifth of a second for each chart, and a repository of charts is linted at
-every commit, of which most change one. What is kept is named after all that it depends on: the
-chart's files, the arguments, and helm itself.
+Helm takes about 0.2 seconds per chart. A chart repository is linted on every commit, but most
+commits change only one chart. The cache key covers every input: the chart's files, the arguments
+and the helm binary.
 """
 
 from __future__ import annotations
@@ -21,20 +21,25 @@ import msgspec
 from pawl.adapters.files import cache_home, write_atomic
 
 DAYS = 30.0
-"""For which a rendering is kept that nobody has asked for."""
+"""Cached chart output is deleted after it has been unused for this many days."""
 _OWN = re.compile(r"[0-9a-f]{64}|\.[0-9a-f]{64}\.[0-9a-f]{12}")
-"""Names of kept renderings, and of half-written ones. PAWL_CACHE may name a directory in which
-others keep charts: what is called otherwise is not pawl's, and is never deleted."""
+"""Matches the file names of complete and partially written cache entries.
+
+PAWL_CACHE may point to a directory in which other tools store charts, so pawl never deletes files
+with any other name.
+"""
 Rendered = tuple[list[tuple[str, bytes]], str]
-"""What became of a chart: (template below it, one document) each, and why that is not all."""
+"""A chart's (template path, document) pairs, and an error message if they are incomplete."""
 
 
 class ChartCache:
+    """An on-disk cache of rendered Helm charts."""
+
     def __init__(self) -> None:
         self._wrote = False
 
     def get(self, key: str) -> Rendered | None:
-        """Return what was kept under this key; None where nothing was, or it cannot be read."""
+        """Return the cached chart output for `key`, or None if it is missing or unreadable."""
         if not key:
             return None
         with contextlib.suppress(OSError, RuntimeError, zlib.error, msgspec.MsgspecError):
@@ -46,15 +51,15 @@ class ChartCache:
         return None
 
     def put(self, key: str, rendered: Rendered) -> None:
-        """Keep it. Where that cannot be done, the chart is rendered again the next time."""
+        """Store a rendered chart. Write errors are ignored; the chart is rendered again later."""
         if not key:
             return
-        with contextlib.suppress(OSError, RuntimeError):  # no room, or no home directory
+        with contextlib.suppress(OSError, RuntimeError):  # disk full, or no home directory
             write_atomic(self._path(key), zlib.compress(msgspec.msgpack.encode(rendered), 1))
             self._wrote = True
 
     def clean(self) -> None:
-        """Delete the renderings that are too old, if anything new was kept since."""
+        """Delete expired cache entries if a new entry was written since the last cleanup."""
         if self._wrote:
             self._wrote = False
             for file in self._path("").iterdir():
@@ -69,10 +74,10 @@ class ChartCache:
 
 
 def key_of(chart: str, program: str, argv: Sequence[str]) -> str:
-    """Return what names a rendering; "" for a chart of more than plain files."""
+    """Return a chart's cache key, or "" if the chart contains anything but regular files."""
     helm = os.stat(program)
-    about = (os.path.realpath(program), helm.st_size, helm.st_mtime_ns, *argv)
-    digest = hashlib.sha256(repr(about).encode(errors="surrogateescape"))
+    inputs = (os.path.realpath(program), helm.st_size, helm.st_mtime_ns, *argv)
+    digest = hashlib.sha256(repr(inputs).encode(errors="surrogateescape"))
     try:
         for name in _files(chart):
             data = Path(chart, name).read_bytes() if name else Path(chart).read_bytes()
@@ -84,8 +89,12 @@ def key_of(chart: str, program: str, argv: Sequence[str]) -> str:
 
 
 def _files(chart: str) -> Iterator[str]:
-    """Yield the files of a chart, as paths below it; "" for a packed one. Raises OSError for what
-    is no regular file, and for links to directories: where those lead, anything may change."""
+    """Yield the relative paths of a chart's files, or "" for a packaged chart.
+
+    Raises:
+        OSError: The chart contains a special file, or a symlink to a directory, whose content could
+            change without changing the cache key.
+    """
     if not os.path.isdir(chart):
         yield ""
     for directory, names, files in os.walk(chart):
@@ -95,5 +104,5 @@ def _files(chart: str) -> Iterator[str]:
         for file in sorted(files):
             path = os.path.join(directory, file)
             if not os.path.isfile(path):
-                raise OSError("a pipe would be waited for")
+                raise OSError("not a regular file; reading a pipe would block")
             yield os.path.relpath(path, chart)

@@ -1,4 +1,4 @@
-"""What a Helm chart is, and what its files tell without helm; `renderer` has it rendered."""
+"""Detect and inspect Helm charts without running helm. The `renderer` module renders them."""
 
 from __future__ import annotations
 
@@ -10,42 +10,45 @@ from pathlib import Path
 
 PACKED = ".tgz"
 OWN = re.compile(r"templates|charts|crds|files|tests|ci|(?:Chart|requirements|.*values.*)\.ya?ml")
-"""What belongs to a chart in its directory: by Helm's layout, and by helm-unittest's and ct's."""
+"""Directory entries that belong to a chart, in the layouts of Helm, helm-unittest and ct."""
 _ASKS = re.compile(rb"""Capabilities\.APIVersions\.Has\s+["`]([^"`]+)["`]""")
 MAY_DIFFER = (
-    "the chart asks which APIs the cluster has, and helm alone says yes to removed ones: in the "
-    "cluster it may choose another"
+    "the chart checks which APIs the cluster serves, and offline helm reports removed APIs as "
+    "available, so the chart may use a different API in a real cluster"
 )
 _CHART = re.compile(r"[^/]+/Chart\.yaml")
 _LIBRARY = re.compile(rb"^type:\s*[\"']?library\b", re.M)
 
 
 def is_chart(path: str, *, unsure: bool = False) -> bool:
-    """Whether the directory, or the packed file, is a chart; `unsure` for an archive that cannot be
-    read."""
+    """Return whether the path is a chart directory or a packaged chart.
+
+    Args:
+        unsure: The result to return for an archive that cannot be read.
+    """
     if os.path.isdir(path):
         return os.path.exists(os.path.join(path, "Chart.yaml"))
     if not path.endswith(PACKED) or not os.path.isfile(path):
         return False
-    import tarfile  # which most trees do not need
+    import tarfile  # imported lazily because most repositories have no packaged charts
 
     try:
-        with tarfile.open(path) as packed:
-            return any(_CHART.fullmatch(m.name) for m in packed)
+        with tarfile.open(path) as archive:
+            return any(_CHART.fullmatch(m.name) for m in archive)
     except (OSError, EOFError, tarfile.TarError, zlib.error):
         return unsure
 
 
 def is_library(path: str) -> bool:
-    """Return whether it is a chart of helpers for other charts, which helm refuses to render."""
-    about = Path(path, "Chart.yaml")
-    return about.is_file() and bool(_LIBRARY.search(about.read_bytes()))
+    """Return whether the path is a library chart, which helm refuses to render."""
+    chart_yaml = Path(path, "Chart.yaml")
+    return chart_yaml.is_file() and bool(_LIBRARY.search(chart_yaml.read_bytes()))
 
 
 def asked(path: str) -> frozenset[str]:
-    """Return the API versions ("policy/v1beta1") whose presence a template of the chart tests.
+    """Return the API versions that a chart's templates check with `Capabilities.APIVersions.Has`.
 
-    Charts inside this one are included.
+    The versions have the form "policy/v1beta1". Subcharts are included.
     """
     found = {
         match.decode(errors="replace")
@@ -56,8 +59,10 @@ def asked(path: str) -> frozenset[str]:
 
 
 def templates(path: str) -> list[str]:
-    """Return the templates of a chart, and of those inside it, that are to make objects; each as
-    `render` names it. A packed chart is not looked into."""
+    """Return the paths of the templates that produce objects, in a chart and its subcharts.
+
+    The paths match those that the renderer reports. Packaged charts are not inspected.
+    """
     if is_library(path):
         return []
     found = {f for f in _in_templates(path) if f.suffix in (".yaml", ".yml") and f.name[0] != "_"}

@@ -1,4 +1,4 @@
-"""Finds the texts that hold manifests: files, directories, charts and standard input."""
+"""Discover manifests in files, directories, Helm charts and standard input."""
 
 from __future__ import annotations
 
@@ -24,22 +24,22 @@ if TYPE_CHECKING:
 
 SUFFIXES = (".yaml", ".yml", ".json")
 AHEAD = 200
-"""Files and charts that are found before the first of them is read."""
+"""The number of files and charts to queue ahead, so that charts render in the background."""
 SKIPPED = (".git", "node_modules", ".terraform", "__pycache__", ".venv", "vendor")
 
 
 class Files(ABC):
-    """Hands each text to `data`, which a subclass has. Paths are reported as they were given.
+    """Finds manifest files and passes their content to `data`, which a subclass implements.
 
-    Charts are what helm makes of them for the target of `versions`. What a pattern of `exclude`
-    matches is left out.
+    Paths are reported as the user specified them. Helm charts are rendered for the target version
+    of `versions`. Paths that match an `exclude` pattern are skipped.
     """
 
     pipe: str
-    """The command that reads what another program writes."""
+    """The pawl command to suggest for reading manifests from standard input."""
     live: str
-    """The command that asks the cluster instead."""
-    nothing = f"holds no file that ends in {', '.join(SUFFIXES)}"
+    """The pawl command to suggest for reading objects from the cluster instead of from files."""
+    nothing = f"contains no file that ends in {', '.join(SUFFIXES)}"
 
     def __init__(
         self, versions: Versions, *, exclude: Sequence[str] = (), helm: str = "helm"
@@ -57,13 +57,13 @@ class Files(ABC):
 
     @abstractmethod
     def data(self, data: bytes, path: str) -> None:
-        """Read one text."""
+        """Process the content of one file or rendered template."""
 
     def named(self, *paths: str) -> None:
-        """Read the paths that a person gave; "-" is standard input.
+        """Read the paths that the user specified; "-" means standard input.
 
-        Unlike `path`, it reports a directory with nothing to read: in a CI job, that is what a
-        moved directory leaves behind.
+        Unlike `path`, this method reports a directory that contains no manifests. In a CI job, an
+        empty directory usually means that the manifests have moved.
         """
         self._roots += [os.path.realpath(path) for path in paths if path != "-"]
         for path in paths:
@@ -76,51 +76,53 @@ class Files(ABC):
                 self._unread(path, self.nothing)
 
     def _found(self) -> int:
-        """Return how much there was so far."""
+        """Return the number of inputs that have been read, excluded or reported as unreadable."""
         return self.files + len(self.not_read) + self._excluded
 
     def path(self, path: str) -> None:
-        """Read a file, or a directory with all below it; one with Chart.yaml is a chart.
+        """Read a file or a directory tree. A directory that contains Chart.yaml is a Helm chart.
 
-        Charts are rendered side by side while what comes before them is read."""
-        coming: deque[tuple[Callable[[str], object], str]] = deque()
+        Charts are rendered in parallel while the preceding files are read.
+        """
+        pending: deque[tuple[Callable[[str], object], str]] = deque()
         try:
-            for read, where in self._below(path):
+            for read, entry_path in self._below(path):
                 if read == self._chart:
-                    self._renderer.begin(where)
-                coming.append((read, where))
-                if len(coming) > AHEAD:
-                    read, where = coming.popleft()
-                    read(where)
-            for read, where in coming:
-                read(where)
+                    self._renderer.begin(entry_path)
+                pending.append((read, entry_path))
+                if len(pending) > AHEAD:
+                    read, entry_path = pending.popleft()
+                    read(entry_path)
+            for read, entry_path in pending:
+                read(entry_path)
         finally:
             if "_renderer" in vars(self):
                 self._renderer.end()
 
     @cached_property
     def _renderer(self) -> Renderer:
-        """Return what renders charts. It is imported here, because most starts meet no chart."""
+        """Create the Helm renderer. The import is lazy because most runs encounter no chart."""
         from pawl.compat.adapters.manifests.renderer import Renderer
 
         return Renderer(self._helm, self._versions.target, self._versions.served)
 
     def _below(self, path: str) -> Iterator[tuple[Callable[[str], object], str]]:
-        """Yield what is to be read at or below a path, in order: what reads it, and its path."""
+        """Yield a (handler, path) pair for each input at or below `path`, in order."""
         if any(matches(pattern, shown(path)) for pattern in self._exclude):
             self._excluded += 1
         elif charts.is_chart(path):
             yield self._chart, path
-            if os.path.isdir(path):  # a repository with its chart at the top holds more than that
+            # a chart at the repository root can have other manifests next to it
+            if os.path.isdir(path):
                 yield from self._directory(path, charts.OWN)
         elif os.path.isdir(path):
             yield from self._directory(path)
         elif path.endswith(charts.PACKED) and os.path.exists(path):
-            yield self._not_read("is no packed chart that can be read"), path
+            yield self._not_read("is not a readable packaged chart"), path
         elif os.path.exists(path):
             yield self.file, path
         else:
-            raise ConfigError(path, ["there is no such file or directory"])
+            raise ConfigError(path, ["no such file or directory"])
 
     def _not_read(self, why: str) -> Callable[[str], None]:
         return lambda path: self._unread(path, why)
@@ -128,7 +130,7 @@ class Files(ABC):
     def _directory(
         self, directory: str, but: re.Pattern[str] | None = None
     ) -> Iterator[tuple[Callable[[str], object], str]]:
-        """As `_below`, without the entries whose whole name matches `but`."""
+        """Yield (handler, path) pairs for a directory, skipping names that match `but`."""
         try:
             entries = sorted(os.scandir(directory), key=lambda e: e.name)
         except OSError as error:
@@ -145,28 +147,35 @@ class Files(ABC):
                 yield self._link, path
             elif entry.name.endswith((*SUFFIXES, charts.PACKED)) or entry.name in kustomize.NAMES:
                 if not os.path.exists(path):
-                    yield self._not_read("is a link to what is not there"), path
-                elif not os.path.isfile(path):  # a pipe would be waited for
-                    yield self._not_read("is no regular file"), path
+                    yield self._not_read("is a broken symlink"), path
+                elif not os.path.isfile(path):  # reading a pipe would block
+                    yield self._not_read("is not a regular file"), path
                 elif not path.endswith(charts.PACKED) or charts.is_chart(path, unsure=True):
                     yield from self._below(path)
 
     def _link(self, path: str) -> None:
-        """Name a link to a directory that is not read where it lies: followed, it would let whoever
-        made the tree choose what else is read, and it may lead round in a circle."""
+        """Report a symlink to a directory outside the paths that the user specified.
+
+        Such symlinks are not followed, because they could form a loop and would let the author of
+        the repository choose which other files pawl reads.
+        """
         real = os.path.realpath(path)
         if not any(os.path.commonpath([real, root]) == root for root in self._roots):
-            self._unread(path, "leads to another directory, which was not followed: name it too")
+            self._unread(
+                path, "is a symlink to a directory and was not followed; pass it as an argument"
+            )
 
     def standard_input(self, data: bytes) -> None:
-        """Read what another program wrote into the pipe.
+        """Read manifests from standard input.
 
-        Empty input is reported, because that is what a failed `helm template` writes.
+        Empty input is reported as an error, because a failed `helm template` produces no output.
         """
         if data.strip():
             self.data(data, "-")
         else:
-            self._unread("-", "nothing came: the program that writes into the pipe may have failed")
+            self._unread(
+                "-", "standard input is empty; the command before the pipe may have failed"
+            )
 
     def file(self, path: str) -> None:
         try:
@@ -181,9 +190,11 @@ class Files(ABC):
         self.data(data, path)
 
     def _chart(self, path: str) -> frozenset[str] | None:
-        """Return the templates that came to something; None where helm made nothing of the chart.
+        """Render a Helm chart with its default values and read the resulting manifests.
 
-        Charts are judged by what they render to, with their own values."""
+        Returns:
+            The templates that produced output, or None if the chart could not be rendered.
+        """
         if charts.is_library(path):
             return None
         rendered: set[str] = set()
@@ -201,37 +212,41 @@ class Files(ABC):
 
     @property
     def elsewhere(self) -> tuple[str, ...]:
-        """Return a sentence about objects that belong to what was read, and are in no file."""
+        """Return a message about charts that Flux, k3s or Argo CD install from these manifests.
+
+        The objects of those charts are not in any file, so they cannot be checked here.
+        """
         if not self._installers:
             return ()
         files = counted(len(self._installers), "file", "install")
         first = shown(next(iter(self._installers)))
         return (
-            f"charts that {files} ({first}): their objects are in the cluster alone, where "
-            f"`{self.live}` reads them",
+            f"charts that {files} ({first}): their objects exist only in the cluster; run "
+            f"`{self.live}` to check them",
         )
 
     @property
     def unbuilt(self) -> tuple[str, ...]:
-        """Return a sentence for each kustomization with objects that were not read."""
+        """Return a message for each kustomization that includes objects that were not read."""
         read = frozenset(map(os.path.realpath, self._opened))
         return tuple(
-            f"{shown(path)}: the objects of {what} are only in what it builds: "
+            f"{shown(path)}: the objects from {source} exist only in the build output; run "
             f"kustomize build {_quoted(os.path.dirname(path) or '.')} | {self.pipe}"
             for path in self._opened
-            if os.path.basename(path) in kustomize.NAMES and (what := kustomize.beyond(path, read))
+            if os.path.basename(path) in kustomize.NAMES
+            and (source := kustomize.beyond(path, read))
         )
 
     @property
     def notes(self) -> tuple[str, ...]:
-        """What lies beside that which was read, a sentence each. The exit code ignores it."""
+        """Return informational messages about skipped content. They do not affect the exit code."""
         out = []
         if self._kustomizations:
             names = some([shown(path) for path in self._kustomizations], 1)
             directory = _quoted(os.path.dirname(self._kustomizations[0]) or ".")
             out.append(
-                f"{names}: patches, charts and remote resources are only in what it builds: "
-                f"kustomize build {directory} | {self.pipe}"
+                f"{names}: patches, charts and remote resources are applied only in the build "
+                f"output; run kustomize build {directory} | {self.pipe}"
             )
         unread = {entry.path for entry in self.not_read}
         if encrypted := [p for p in map(shown, self._partly_encrypted) if p not in unread]:
@@ -239,15 +254,15 @@ class Files(ABC):
                 f"{some(encrypted, 3)}: encrypted with SOPS; encrypted values were not checked"
             )
         if self._excluded:
-            out.append(f"{self._excluded} files and directories were left out by --exclude")
+            out.append(f"{self._excluded} files and directories were skipped by --exclude")
         return tuple(out)
 
 
 def shown(path: str) -> str:
-    """Return a path as text; bytes that are not UTF-8 are escaped."""
+    """Return a printable path, escaping bytes that are not valid UTF-8."""
     return os.fsencode(path).decode(errors="backslashreplace")
 
 
 def _quoted(path: str) -> str:
-    """Return a path for a command that a person may copy: no order of a shell, and no flag."""
+    """Quote a path for a suggested command, so that it cannot act as shell syntax or as a flag."""
     return shlex.quote(f"./{shown(path)}" if path.startswith("-") else shown(path))

@@ -1,4 +1,4 @@
-"""`pawl lint --fix`: what could be fixed is, and what could not says why."""
+"""Apply `pawl lint --fix` to files, and record the reason for each finding that is not fixed."""
 
 from __future__ import annotations
 
@@ -19,18 +19,26 @@ from pawl.compat.lint import fix
 from pawl.compat.lint.finding import LintFinding
 
 _NOT_PLAIN = (
-    "not fixed: the apiVersion does not stand there as one plain value for this object alone "
-    "(an alias, an escape, several objects on a line, UTF-16)"
+    "not fixed: the apiVersion is not a plain value that belongs only to this object "
+    "(YAML alias, escape sequence, several objects on one line, or UTF-16)"
 )
 _NO_FILE = "not fixed: standard input"
-_ELSEWHERE = "not fixed: it is a link to a file in another directory; name that one"
+_ELSEWHERE = "not fixed: the file is a symlink to another directory; lint that directory instead"
 
 
 class Fixing:
-    """`files`: path as it is reported -> path to open. Who selects their objects by version is
-    looked for in their repositories; for files outside of one, in that of the `named` directories
-    which holds them, and else beside them. Directories of a `skipped` name are left out.
-    `differ` says whether a finding's two versions differ for any object at all."""
+    """Rewrites apiVersions in manifest files, unless that would break a kustomization.
+
+    The fixer searches each file's Git repository for kustomizations that select its objects by
+    version. For a file outside a repository, it searches the enclosing `named` directory, or
+    otherwise the file's own directory.
+
+    Args:
+        files: The path to open for each reported path.
+        named: The paths that the user specified.
+        skipped: Directory names to exclude from the search.
+        differ: Returns whether the old and new API version of a finding differ in any field.
+    """
 
     def __init__(
         self,
@@ -43,39 +51,39 @@ class Fixing:
         self._named = [os.path.realpath(path) for path in named if os.path.isdir(path)]
 
     def fixed(self, findings: Sequence[LintFinding]) -> list[LintFinding]:
-        """Rewrite the files; return the findings in the same order, with what was fixed."""
+        """Rewrite the files and return the findings in the same order, with their fix status."""
         out = [left(f, why) if (why := self._foreign(f.path)) else f for f in findings]
         while any(f.fixable for f in out):
             before = list(out)
             self._held(out)
             for path, numbers in self._by_file(out):
                 self._try(path, numbers, out)
-            if out == before:  # what must stay has held back nothing more
+            if out == before:  # no further fixes were blocked in this pass
                 break
         for path, numbers in self._by_file(out):
             self._try(path, numbers, out, write=True)
         return out
 
     def _foreign(self, path: str) -> str:
-        """Return why what was read there is not to be written, "" where it may be."""
+        """Return the reason why the file must not be rewritten, or "" if it can be."""
         if path not in self._files:
             return _NO_FILE
-        out = os.path.islink(self._files[path]) and not self._holder(
+        is_external = os.path.islink(self._files[path]) and not self._holder(
             os.path.dirname(os.path.realpath(self._files[path]))
         )
-        return _ELSEWHERE if out and self._named else ""
+        return _ELSEWHERE if is_external and self._named else ""
 
     def _by_file(self, findings: Sequence[LintFinding]) -> list[tuple[str, list[int]]]:
-        """Each file with something to fix, and the numbers of all its findings."""
-        of: dict[str, list[int]] = defaultdict(list)
+        """Return each file that has a fixable finding, with the indexes of all its findings."""
+        indexes_by_path: dict[str, list[int]] = defaultdict(list)
         for number, finding in enumerate(findings):
-            of[finding.path].append(number)
-        return [(p, n) for p, n in of.items() if any(findings[i].fixable for i in n)]
+            indexes_by_path[finding.path].append(number)
+        return [(p, n) for p, n in indexes_by_path.items() if any(findings[i].fixable for i in n)]
 
     def _try(
         self, path: str, numbers: list[int], findings: list[LintFinding], write: bool = False
     ) -> None:
-        """Rewrite a file, or only see what of it could be; what cannot says why."""
+        """Rewrite a file, or do a dry run unless `write` is set, and update its findings."""
         places: frozenset[fix.Place] = frozenset()
         why = _NOT_PLAIN
         real = os.path.realpath(self._files[path])
@@ -96,26 +104,31 @@ class Fixing:
                 findings[number] = msgspec.structs.replace(found, fixed=True)
 
     def _held(self, findings: list[LintFinding]) -> None:
-        """Leave what somebody selects by the old version, again and again: an object and its
-        patches change together, or not at all."""
+        """Mark findings as unfixable if a kustomization selects their object by its old version.
+
+        This repeats until nothing changes, so that an object and its patches are either all fixed
+        or all left unchanged.
+        """
         todo = {n: f for n, f in enumerate(findings) if f.fixable}
-        named = self._selections
-        patches = {s.path for s in named.every if s.patch}
+        selections = self._selections
+        patches = {s.path for s in selections.every if s.patch}
         while todo:
             places: dict[tuple[str, str, str], set[str]] = defaultdict(set)
             for f in todo.values():
                 places[f.api_version, f.kind, f.name].add(self._real(f))
-            why = {
-                n: said
+            reasons = {
+                n: reason
                 for n, f in todo.items()
                 if (
-                    said := self._why_held(f, places[f.api_version, f.kind, f.name], named, patches)
+                    reason := self._why_held(
+                        f, places[f.api_version, f.kind, f.name], selections, patches
+                    )
                 )
             }
-            if not why:
+            if not reasons:
                 break
-            for number, said in why.items():
-                findings[number] = left(todo.pop(number), said)
+            for number, reason in reasons.items():
+                findings[number] = left(todo.pop(number), reason)
 
     @functools.cached_property
     def _selections(self) -> Selections:
@@ -133,31 +146,38 @@ class Fixing:
     def _why_held(
         self, f: LintFinding, places: set[str], named: Selections, patches: set[str]
     ) -> str:
-        """Why an object must stay, "" when it need not. `places` are the files in which it, or its
-        patches, are to be fixed."""
+        """Return the reason why an object's apiVersion must not be changed, or "" if it can be.
+
+        Args:
+            places: The files in which the object or its patches would be fixed.
+        """
         real = self._real(f)
         for s in named.naming(f.api_version, f.kind, f.name):
             if s.patch and (s.path, s.name) == (real, f.name):
-                continue  # it is this patch
+                continue  # the selector is the patch being fixed
             if why := self._harm(s, f, along=s.patch and s.path in places and s.name == f.name):
                 return f"not fixed: {shown(os.path.relpath(s.path))}:{s.line} {why}"
         if real in patches and places <= patches:
-            return "not fixed: the object that it patches stays as it is"
+            return "not fixed: the object that this patch applies to is not being changed"
         return ""
 
     def _harm(self, s: Selection, f: LintFinding, *, along: bool) -> str:
-        """Return what a selection would do otherwise after the fix, "" if nothing. `along`: it is a
-        patch that is fixed too.
+        """Describe how the fix would change the effect of a kustomize selector, or return "".
 
-        What a patch writes is not worked out: it may be a field in which the versions differ."""
+        The content of a patch is not analyzed, so any patch is assumed to set a field that differs
+        between the two API versions.
+
+        Args:
+            along: Whether the selector is a patch that is fixed together with the object.
+        """
         old, new = f.api_version, f.replacement
         if s.loses(old, f.kind, new) and not along:
-            return f"names it by {old}, and would miss it"
+            return f"selects the object as {old} and would no longer match it"
         if s.takes(old, f.kind) is False:
             gains = not s.patch and s.takes(new, f.kind) is not False
-            return f"passes it by as {old}, and would take it as {new}" if gains else ""
+            return f"does not select the object as {old}, but would as {new}" if gains else ""
         if s.writes and self._differ(f):
-            return f"may patch it, and some fields mean other things in {new} than in {old}"
+            return f"may patch the object, and some fields differ between {old} and {new}"
         return ""
 
     def _real(self, finding: LintFinding) -> str:
@@ -170,23 +190,24 @@ def _repository(directory: str) -> str:
 
 
 def left(finding: LintFinding, why: str) -> LintFinding:
+    """Return the finding marked as not fixable, with `why` as its note."""
     if not finding.fixable:
         return finding
     return msgspec.structs.replace(finding, fixable=False, note=why)
 
 
 def _replace(real: str, data: bytes) -> None:
-    """Write beside and rename, keeping mode and owner. `real` is no symbolic link."""
-    was = os.stat(real)
-    handle, beside = tempfile.mkstemp(prefix=".pawl-fix-", dir=os.path.dirname(real))
+    """Atomically replace a file, preserving its mode and owner. `real` must not be a symlink."""
+    original = os.stat(real)
+    handle, temporary = tempfile.mkstemp(prefix=".pawl-fix-", dir=os.path.dirname(real))
     try:
         with open(handle, "wb") as file:
             file.write(data)
         with contextlib.suppress(PermissionError):
-            os.chown(beside, was.st_uid, was.st_gid)
-        os.chmod(beside, was.st_mode & 0o7777)
-        os.replace(beside, real)
+            os.chown(temporary, original.st_uid, original.st_gid)
+        os.chmod(temporary, original.st_mode & 0o7777)
+        os.replace(temporary, real)
     except OSError:
         with contextlib.suppress(OSError):
-            os.unlink(beside)
+            os.unlink(temporary)
         raise

@@ -1,4 +1,4 @@
-"""Kustomizations beside manifests: what of them lies there as files, and what only they build."""
+"""Inspect kustomizations to find their patches, and objects that exist only after a build."""
 
 from __future__ import annotations
 
@@ -14,39 +14,45 @@ _BUILDS = re.compile(
     rb"helmChart|://|github\.com/|^(?:patches|replacements|generators|transformers)", re.M
 )
 _COMMENT = re.compile(rb"(?:^|\s)#.*")
-"""In which many name the schema of the file by its address."""
+"""Matches YAML comments, which often contain a schema URL that is not a remote resource."""
 _LOGIN = re.compile(r"(?<=://)[^/]*@")
-"""A token may stand there in the address of a remote resource, or in its query."""
+"""Matches credentials in a remote resource URL. The query string can also contain a token."""
 _PATCHES = ("patches[].path", "patchesStrategicMerge[]", "patchesJson6902[].path")
 _SELECT = ("transformers[]", "replacements[].path")
 _HOLD = ("resources[]", "bases[]", "components[]")
 _MAKE = ("helmCharts", "helmChartInflationGenerator", "generators")
-"""Where a kustomization names what holds objects, and what makes some (kustomize,
-api/types/kustomization.go)."""
+"""Kustomization fields that generate objects (kustomize, api/types/kustomization.go)."""
 _ABOVE = 3
-"""Directories, the file's own included, that a kustomization which names it may stand in."""
+"""The number of directory levels to search for a patch's kustomization, including its own."""
 
 
 def builds(path: str, data: bytes) -> bool:
-    """Whether it is a kustomization with something that no file of it holds as it will be applied:
-    a patch, a chart, a remote resource."""
+    """Return whether the file is a kustomization that uses patches, charts or remote resources.
+
+    In that case no file contains the objects in the form in which they are applied.
+    """
     return os.path.basename(path) in NAMES and bool(_BUILDS.search(_COMMENT.sub(b"", data)))
 
 
 def beyond(path: str, read: frozenset[str]) -> str:
-    """Return the first source of a kustomization's objects that is not among the files that were
-    `read` (real paths): a chart, a remote resource, a directory elsewhere. "" if there is none."""
+    """Return the first source of objects in a kustomization that was not read, or "" if none.
+
+    The source can be a Helm chart, a remote resource or another directory.
+
+    Args:
+        read: The real paths of the files that were read.
+    """
     try:
         documents = list(from_yaml(content(path)))
     except Unparsable:
-        return "what it names"
+        return "its resources"
     for document in documents:
         for key in _MAKE:
             if (found := document.get(key)) and not found.hollow:
                 return f"its {key}"
         for name in (n.text() for place in _HOLD for n in reach(document, place)):
             if not name.isprintable():
-                return "what it names"
+                return "its resources"
             real = os.path.realpath(os.path.join(os.path.dirname(path), name))
             if read.isdisjoint((real, *(os.path.join(real, each) for each in NAMES))):
                 return _LOGIN.sub("", name.partition("?")[0])
@@ -54,8 +60,7 @@ def beyond(path: str, read: frozenset[str]) -> str:
 
 
 def is_patch(path: str) -> bool:
-    """Whether a kustomization names the file as a patch: a part of an object, whose other fields
-    stand elsewhere."""
+    """Return whether a kustomization lists the file as a patch, which is only a partial object."""
     real = os.path.realpath(path)
     directory = os.path.dirname(real)
     for _ in range(_ABOVE):
@@ -66,12 +71,12 @@ def is_patch(path: str) -> bool:
 
 
 def merged(directory: str) -> frozenset[str]:
-    """Return the patches that the kustomization merges by apiVersion, kind and name."""
+    """Return the patch files that the kustomization matches by apiVersion, kind and name."""
     return _files(directory, without_target=True)
 
 
 def selecting(directory: str) -> frozenset[str]:
-    """Return the files that the kustomization takes transformers and replacements from."""
+    """Return the files that define the kustomization's transformers and replacements."""
     return _files(directory, _SELECT)
 
 
@@ -98,8 +103,10 @@ def _files(
 
 
 def content(path: str) -> bytes:
-    """Return the bytes of a file that another one names; b"" where it is no regular one: a pipe
-    would be waited for, and a device may have no end."""
+    """Read a file that a kustomization references; return b"" if it is not a readable regular file.
+
+    Reading a pipe would block, and reading a device might never finish.
+    """
     try:
         if not os.path.isfile(path):
             return b""

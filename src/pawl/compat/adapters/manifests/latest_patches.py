@@ -1,4 +1,4 @@
-"""Newest patches, asked of the official release site, kept beside the shipped table."""
+"""Fetch the latest Kubernetes patch versions and cache them to supplement the release data."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SECONDS = 5.0
 
 
 class Refreshed(msgspec.Struct, frozen=True, kw_only=True):
-    """What a refresh found, and on which day."""
+    """The releases that were found on the Kubernetes release site, and the date of the query."""
 
     day: str
     rows: tuple[Release, ...]
@@ -30,7 +30,7 @@ def cache_file() -> Path:
 
 
 def kept() -> Refreshed | None:
-    """Return the last refresh; None if there is none that can be read."""
+    """Return the cached latest patch versions, or None if the cache is missing or unreadable."""
     try:
         return msgspec.json.decode(cache_file().read_bytes(), type=Refreshed)
     except (OSError, msgspec.DecodeError):
@@ -38,16 +38,19 @@ def kept() -> Refreshed | None:
 
 
 def refresh(rows: Sequence[Release], today: str, base: str = OFFICIAL) -> Refreshed:
-    """Ask for the newest patch of each minor that is supported today, and of the next one.
+    """Fetch the latest patch version of each supported minor version and of the next one.
 
-    The site tells no days, so a release is as old as the first refresh that found it. Raises
-    Unreachable with the first failure; what is kept from before stays.
+    The release site does not publish dates, so the date on which pawl first saw a release is used
+    as its release date.
+
+    Raises:
+        Unreachable: A request failed. The existing cache is left unchanged.
     """
     before = kept()
-    held = {row.minor: row for row in before.rows} if before else {}
+    cached = {row.minor: row for row in before.rows} if before else {}
 
     def first_seen(minor: str, version: str) -> str:
-        row = held.get(minor)
+        row = cached.get(minor)
         return row.latest_released if row and row.latest == version else today
 
     found = []
@@ -65,7 +68,7 @@ def refresh(rows: Sequence[Release], today: str, base: str = OFFICIAL) -> Refres
             )
     minor = f"1.{key(kubernetes[-1].minor)[1] + 1}"
     if version := _stable(base, minor):
-        released = held[minor].released if minor in held else today
+        released = cached[minor].released if minor in cached else today
         found.append(
             Release(
                 project="kubernetes",
@@ -76,9 +79,9 @@ def refresh(rows: Sequence[Release], today: str, base: str = OFFICIAL) -> Refres
                 source=f"{base}, first seen {released}",
             )
         )
-    answer = Refreshed(day=today, rows=tuple(found))
-    write_atomic(cache_file(), msgspec.json.encode(answer))
-    return answer
+    refreshed = Refreshed(day=today, rows=tuple(found))
+    write_atomic(cache_file(), msgspec.json.encode(refreshed))
+    return refreshed
 
 
 def _stable(base: str, minor: str) -> str:
@@ -86,10 +89,10 @@ def _stable(base: str, minor: str) -> str:
     try:
         data = page(url, most=1000, seconds=SECONDS)
     except Unreachable as error:
-        raise Unreachable(f"{error}; the shipped data stands") from error
+        raise Unreachable(f"{error}; using the built-in release data") from error
     if data is None:
         return ""
     text = data.decode("utf-8", "replace").strip()
     if not re.fullmatch(rf"v{re.escape(minor)}\.\d+", text):
-        raise Unreachable(f"{url} holds {text[:40]!r}, which is no release")
+        raise Unreachable(f"{url} returned {text[:40]!r}, which is not a release version")
     return text[1:]

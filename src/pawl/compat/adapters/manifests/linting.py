@@ -1,4 +1,4 @@
-"""Runs the rules over whatever manifests lie in, and fixes where asked."""
+"""Run the lint rules on manifests from any source, and optionally fix the files."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from pawl.compat.lint.owners import Owners
 from pawl.compat.lint.peek import Lines, Peek, peek, split
 from pawl.model.findings import Severity
 
-_MAYBE = "it stands in a template that was not rendered: it may not come to that"
+_MAYBE = "found in a template that was not rendered, so it may not appear in the output"
 _OFF = (
-    "the chart's own values leave this template out: judge what yours make of it "
+    "the chart's default values disable this template; lint the output for your own values "
     "(helm template -f values.yaml … | pawl lint … -)"
 )
 
@@ -37,8 +37,12 @@ class Linter(Streams):
         exclude: Sequence[str] = (),
         helm: str = "helm",
     ) -> None:
-        """`root` is the directory that the patterns of `owners` start from; what a pattern of
-        `exclude` matches is left out."""
+        """Create a linter.
+
+        Args:
+            root: The directory that the CODEOWNERS patterns in `owners` are relative to.
+            exclude: Patterns of paths to skip.
+        """
         super().__init__(judge.versions, exclude=exclude, helm=helm)
         target = judge.versions.target
         self.pipe = f"pawl lint --kube-version {target} -"
@@ -50,8 +54,8 @@ class Linter(Streams):
         self._file = ""
 
     def fix(self) -> None:
-        """Rewrite what may be fixed of the files that were read, and say of the rest why not."""
-        from pawl.compat.adapters.manifests.fixes import Fixing  # which most starts do not need
+        """Fix the files that were read, and note the reason on findings that cannot be fixed."""
+        from pawl.compat.adapters.manifests.fixes import Fixing  # imported lazily
 
         self.findings = Fixing(self._read, self._roots, SKIPPED, self._differ).fixed(self.findings)
 
@@ -70,7 +74,7 @@ class Linter(Streams):
         return self._judge.interest(api_version, kind, text)
 
     def _object(self, node: Node, path: str) -> None:
-        """Judge it; of a patch, which is a part of an object, no field is missed."""
+        """Lint one object. Missing fields are not reported for a kustomize patch."""
         part = bool(self._file) and kustomize.is_patch(self._file)
         self.findings += self._judged(node, path, part=part)
 
@@ -79,24 +83,27 @@ class Linter(Streams):
         return [*self._judge.judge(node, shown(path), owner, part=part, read=documents_in)]
 
     def _unrendered(self, seen: Peek, path: str, line: int, note: str = _MAYBE) -> None:
-        """Judge the apiVersion of a template where it is written out, unless the template asks what
-        the cluster has, and so may choose."""
+        """Check the literal apiVersion in an unrendered template.
+
+        Templates that use `.Capabilities` are skipped, because they may choose the API version at
+        install time.
+        """
         if seen.api_version and b".Capabilities" not in seen.chunk.data:
             node = plain({"apiVersion": seen.api_version, "kind": seen.kind}, line)
-            least = Severity.BLOCKER if note is _MAYBE else Severity.WARNING
+            severity = Severity.BLOCKER if note is _MAYBE else Severity.WARNING
             self.findings += [
-                replace(f, severity=least, fixable=False, note=note)
+                replace(f, severity=severity, fixable=False, note=note)
                 for f in self._judged(node, path, part=True)
                 if f.severity is Severity.BLOCKER
             ]
 
     def _chart(self, path: str) -> frozenset[str] | None:
-        """Charts are judged by what they render to; the lines are those of the rendering."""
+        """Lint the rendered output of a Helm chart. Line numbers refer to the rendered output."""
         before = len(self.findings)
         rendered = super()._chart(path)
         found = self.findings[before:]
         removed = any(f.rule == "api-removed" for f in found)
-        asked = charts.asked(path) if removed else frozenset()
+        checked_apis = charts.asked(path) if removed else frozenset()
         name = os.path.basename(os.path.normpath(path))
         self.findings[before:] = [
             replace(
@@ -104,7 +111,8 @@ class Linter(Streams):
                 fixable=False,
                 note="; ".join(
                     [f.note or f"in chart {name}"]
-                    + [charts.MAY_DIFFER] * (f.rule == "api-removed" and f.api_version in asked)
+                    + [charts.MAY_DIFFER]
+                    * (f.rule == "api-removed" and f.api_version in checked_apis)
                 ),
             )
             for f in found
@@ -121,7 +129,7 @@ class Linter(Streams):
 
 
 def find_owners(paths: Sequence[str]) -> Path | None:
-    """Return the CODEOWNERS of the first repository at or above one of the paths."""
+    """Return the first CODEOWNERS file found in or above `paths`, within their repositories."""
     for path in paths:
         start = Path(path if path != "-" else ".").resolve()
         for directory in (start, *start.parents):

@@ -1,11 +1,11 @@
-"""Renders Helm charts by `helm template`, for the target.
+"""Render Helm charts for the target Kubernetes version with `helm template`.
 
-    Chart.yaml or name-1.2.3.tgz ──helm template──> documents, each with the template it comes from
+    Chart.yaml or name-1.2.3.tgz ──helm template──> documents, each with its source template
 
-helm is a program of the user's, not a part of pawl: without it a chart is not read. It is told
-which kinds the target serves, because charts ask ("networking.k8s.io/v1/Ingress"), and helm alone
-knows no kind. It cannot be told which versions are gone: its own list of them goes back to
-extensions/v1beta1.
+pawl does not bundle helm, and cannot check charts if helm is not installed. pawl passes the kinds
+that the target version serves, because charts check for them ("networking.k8s.io/v1/Ingress") and
+offline helm knows no kinds. Removed API versions cannot be disabled: helm's built-in list goes back
+to extensions/v1beta1.
 """
 
 from __future__ import annotations
@@ -31,29 +31,27 @@ from pawl.compat.lint.peek import split
 
 SECONDS = 60.0
 WITHOUT_GC = {"GOGC": "off", "GOMEMLIMIT": "256MiB"}
-"""A quarter of helm's time is Go's garbage collector, which so short a process does not need."""
+"""Disables Go garbage collection, which takes a quarter of the run time of `helm template`."""
 LONGEST = 53
-"""Letters of a release's name, by Helm's own rule."""
+"""Helm's limit on the number of characters in a release name."""
 _SOURCE = re.compile(rb"^# Source: [^/\n]+/(\S+)", re.M)
 _MISSING = re.compile(r"missing in charts/ directory: (.+)")
 _SAYS_NOTHING = "Use --debug flag"
 
 
 class Unrendered(Exception):
-    """helm has made nothing of the chart; the sentence says why."""
+    """Helm could not render the chart. The message contains the reason."""
 
 
 class NotRun(Unrendered):
-    """helm could not be asked: the next time it may."""
+    """Helm failed to start, timed out or was killed. A retry may succeed, so this is not cached."""
 
 
 class Renderer:
-    """Renders charts: as many at once as there are processors, for each takes a process of helm.
-
-    What it made of a chart before is not made again."""
+    """Renders Helm charts in parallel, with one helm process per CPU, and caches the output."""
 
     def __init__(self, helm: str, target: str, served: Sequence[str]) -> None:
-        """`target` is a minor; `served` names what it serves."""
+        """Create a renderer for the minor version `target`, which serves the APIs in `served`."""
         self._helm, self._cache = helm, ChartCache()
         self._options = ["--include-crds", "--kube-version", f"{target}.0"]
         self._options += [word for name in served for word in ("--api-versions", name)]
@@ -61,66 +59,69 @@ class Renderer:
         self._begun: dict[str, Future[Rendered]] = {}
 
     def begin(self, chart: str) -> None:
-        """Begin to render a chart that will be asked for."""
+        """Start rendering a chart in the background; `rendered` returns the result."""
         if is_library(chart):
             return
-        # What this process may use is told by Linux alone.
+        # Only Linux reports which CPUs this process may use.
         usable = getattr(os, "sched_getaffinity", lambda _: range(os.cpu_count() or 1))(0)
         self._pool = self._pool or ThreadPoolExecutor(len(usable))
         self._begun[chart] = self._pool.submit(self._render, chart)
 
     def rendered(self, chart: str) -> Rendered:
-        """Return what helm makes of a chart, with the path of each template."""
-        made, why = self._begun.pop(chart).result()
-        return [(os.path.join(chart, source), text) for source, text in made], why
+        """Wait for a chart to render and return its documents with their template paths."""
+        output, why = self._begun.pop(chart).result()
+        return [(os.path.join(chart, source), text) for source, text in output], why
 
     def end(self) -> None:
-        """End what nobody will ask for."""
+        """Cancel the pending renders and delete expired cache entries."""
         if self._pool is not None:
             self._pool.shutdown(cancel_futures=True)
             self._pool = None
             self._cache.clean()
 
     def _render(self, chart: str) -> Rendered:
-        program = shutil.which(self._helm)
-        if program is None:
-            return [], "is a Helm chart, and helm is not installed to render it"
-        key = key_of(chart, program, (_release(chart), *self._options))
-        if kept := self._cache.get(key):
-            return kept
+        helm_binary = shutil.which(self._helm)
+        if helm_binary is None:
+            return [], "is a Helm chart, but helm is not installed to render it"
+        key = key_of(chart, helm_binary, (_release(chart), *self._options))
+        if cached := self._cache.get(key):
+            return cached
         try:
-            made = self._made(program, chart)
-        except NotRun as why:
-            return [], str(why)
-        except Unrendered as why:
-            made = [], str(why)
-        self._cache.put(key, made)
-        return made
+            output = self._made(helm_binary, chart)
+        except NotRun as error:
+            return [], str(error)
+        except Unrendered as error:
+            output = [], str(error)
+        self._cache.put(key, output)
+        return output
 
     def _made(self, program: str, chart: str) -> Rendered:
         absent = _absent(chart)
         if not absent:
             try:
                 return self._template(program, chart, _release(chart)), ""
-            except Unrendered as why:
-                if not (missing := _MISSING.search(str(why))):
+            except Unrendered as error:
+                if not (missing := _MISSING.search(str(error))):
                     raise
                 absent = missing[1].replace(",", " ").split()
-        lacks = f"not in charts/: {', '.join(absent)} (helm dependency build fetches them)"
+        missing_message = f"missing from charts/: {', '.join(absent)} (run helm dependency build)"
         with tempfile.TemporaryDirectory(prefix="pawl-chart-") as scratch:
             try:
-                made = self._template(program, _alone(chart, absent, scratch), _release(chart))
+                output = self._template(program, _alone(chart, absent, scratch), _release(chart))
             except NotRun:
                 raise
-            except Unrendered as why:  # in words about a template that the dependency would have
-                raise Unrendered(f"helm needs its dependencies, which are {lacks}") from why
-        return made, f"its dependencies were not looked at, for they are {lacks}"
+            except Unrendered as error:  # helm only reports a missing template, not the dependency
+                raise Unrendered(
+                    f"helm needs the chart's dependencies, which are {missing_message}"
+                ) from error
+        return output, f"its dependencies were not checked because they are {missing_message}"
 
     def _template(self, program: str, chart: str, release: str) -> list[tuple[str, bytes]]:
-        # As an absolute path: whoever names a directory `--post-renderer=sh` gives helm no order.
+        # Use an absolute path, so that a directory named `--post-renderer=sh` is not parsed as a
+        # flag.
         argv = [program, "template", release, os.path.abspath(chart), *self._options]
         try:
-            done = run_logged(
+            result = run_logged(
                 argv,
                 capture_output=True,
                 timeout=SECONDS,
@@ -130,65 +131,75 @@ class Renderer:
             )
         except (OSError, subprocess.TimeoutExpired) as error:
             raise NotRun(f"helm template failed: {error}") from error
-        if done.returncode < 0:
-            raise NotRun(f"helm template was ended by signal {-done.returncode}")
-        if done.returncode:
-            raise Unrendered(f"helm template failed: {_reason(done.stderr)}")
-        made = []
-        for chunk in split(done.stdout):
+        if result.returncode < 0:
+            raise NotRun(f"helm template was terminated by signal {-result.returncode}")
+        if result.returncode:
+            raise Unrendered(f"helm template failed: {_reason(result.stderr)}")
+        output = []
+        for chunk in split(result.stdout):
             found = _SOURCE.search(chunk.text)
-            made.append((found[1].decode() if found else "", chunk.text))
-        return made
+            output.append((found[1].decode() if found else "", chunk.text))
+        return output
 
 
 def _absent(chart: str) -> list[str]:
-    """Return the dependencies of a chart that has none of them, as a fresh checkout has: helm would
-    be started only to say so. [] for any other chart."""
-    about = Path(chart, "Chart.yaml")
-    held = any(os.path.exists(os.path.join(chart, p)) for p in ("charts", "requirements.yaml"))
-    if held or not about.is_file():
+    """Return a chart's dependencies if none has been downloaded, as in a fresh checkout, else [].
+
+    This avoids starting helm only to get an error about the missing dependencies.
+    """
+    chart_yaml = Path(chart, "Chart.yaml")
+    has_dependencies = any(
+        os.path.exists(os.path.join(chart, p)) for p in ("charts", "requirements.yaml")
+    )
+    if has_dependencies or not chart_yaml.is_file():
         return []
     try:
-        named = _named(about).get("dependencies") or ()
-        return [d["name"] for d in named]
+        dependencies = _named(chart_yaml).get("dependencies") or ()
+        return [d["name"] for d in dependencies]
     except (Unrendered, TypeError, KeyError):
-        return []  # helm says what is wrong
+        return []  # let helm report the error
 
 
 def _alone(chart: str, without: Sequence[str], scratch: str) -> str:
-    """Return a directory with the same chart, without its missing dependencies.
+    """Create a copy of the chart that omits its missing dependencies, and return its path.
 
-    It holds links to the chart's parts, and new copies of the two files that name dependencies.
+    The copy consists of symlinks to the chart's files, plus edited versions of Chart.yaml and
+    requirements.yaml.
     """
     if not os.path.isdir(chart):
-        with tarfile.open(chart) as packed:
-            packed.extractall(f"{scratch}/packed", filter="data")
-        chart = next(str(about.parent) for about in Path(scratch, "packed").glob("*/Chart.yaml"))
-    alone = Path(scratch, "chart")
-    alone.mkdir()
+        with tarfile.open(chart) as archive:
+            archive.extractall(f"{scratch}/packed", filter="data")
+        chart = next(
+            str(metadata.parent) for metadata in Path(scratch, "packed").glob("*/Chart.yaml")
+        )
+    copy = Path(scratch, "chart")
+    copy.mkdir()
     for part in Path(chart).resolve().iterdir():
         if part.name in ("Chart.yaml", "requirements.yaml"):
-            about = _named(part)
-            about["dependencies"] = [
-                d for d in about.get("dependencies") or () if d.get("name") not in without
+            metadata = _named(part)
+            metadata["dependencies"] = [
+                d for d in metadata.get("dependencies") or () if d.get("name") not in without
             ]
-            (alone / part.name).write_text(json.dumps(about))
+            (copy / part.name).write_text(json.dumps(metadata))
         elif part.name not in ("Chart.lock", "requirements.lock"):
-            (alone / part.name).symlink_to(part)
-    return str(alone)
+            (copy / part.name).symlink_to(part)
+    return str(copy)
 
 
 def _named(file: Path) -> dict[str, Any]:
     try:
         found = next((value for _, value in documents(file.read_bytes())), None)
     except Unparsable as error:
-        raise Unrendered(f"{file.name} is not YAML: {error}") from error
+        raise Unrendered(f"{file.name} is not valid YAML: {error}") from error
     return found if isinstance(found, dict) else {}
 
 
 def _release(chart: str) -> str:
-    """Return a release's name, after the chart: most objects are called by it, and those of several
-    charts in one tree would be taken for one."""
+    """Derive a Helm release name from the chart's name.
+
+    Most objects are named after the release, so objects from different charts would collide if all
+    charts used the same release name.
+    """
     name = os.path.basename(os.path.abspath(chart)).removesuffix(PACKED).lower()
     return re.sub(r"[^a-z0-9]+", "-", name)[:LONGEST].strip("-") or "chart"
 
@@ -198,5 +209,5 @@ def _reason(said: bytes) -> str:
     text = said.decode(errors="replace")
     _, error, after = text.rpartition("Error: ")
     lines = (after if error else text).splitlines()
-    told = [line.strip() for line in lines if line.strip() and _SAYS_NOTHING not in line]
-    return " ".join(told) or "no reason"
+    details = [line.strip() for line in lines if line.strip() and _SAYS_NOTHING not in line]
+    return " ".join(details) or "no error message"

@@ -1,4 +1,4 @@
-"""Reads texts, YAML and JSON, one document after the other: the one reader of all commands."""
+"""The YAML and JSON manifest reader that all commands share. It reads one document at a time."""
 
 from __future__ import annotations
 
@@ -26,30 +26,35 @@ _TEMPLATE = re.compile(rb"\{\{")
 _BY_CHART = {
     "HelmRelease": b"", "HelmChart": b"", "Application": b"chart:", "ApplicationSet": b"chart:",
 }  # fmt: skip
-"""Kinds by which Flux, k3s and Argo CD install a chart, and the word that says so."""
+"""Kinds that Flux, k3s and Argo CD use to install charts, with the text that marks a chart."""
 _MAY_HOLD = re.compile(rb"""^\{\{|apiVersion(?!["']?\s*:\s*["']?[0-9]{4}-)""", re.M)
 
 
 class Streams(Files):
-    """Tells what each text holds: `_wanted` says of which objects the whole is read, `_object`
-    gets those, and `_passed` the others."""
+    """Splits manifest files into objects and passes them to a subclass.
+
+    Objects that `_wanted` selects are parsed and passed to `_object`. For the other objects, only
+    the apiVersion and kind are passed to `_passed`.
+    """
 
     @abstractmethod
     def _wanted(self, api_version: str, kind: str, text: bytes) -> bool:
-        """Whether an object is to be parsed, by its kind and bytes; of a List, what it holds."""
+        """Return whether to parse an object, or the items of a List, given its kind and bytes."""
 
     @abstractmethod
     def _object(self, node: Node, path: str) -> None:
-        """Take an object, or a List. May raise Unparsable."""
+        """Process a parsed object or List. May raise `Unparsable`."""
 
     def _passed(self, api_version: str, kind: str, path: str, line: int) -> None:
-        """Take note of an object that is not wanted."""
+        """Process the apiVersion and kind of an object that was not selected for parsing."""
 
     def data(self, data: bytes, path: str) -> None:
-        """Read one text.
+        """Read all objects in the content of one file.
 
-        Without the word apiVersion a text holds no object, and needs to make no sense: an editor's
-        settings, a test's broken file. What is encrypted may hold one."""
+        A file without the word apiVersion contains no objects, so its syntax errors are ignored.
+        Examples are editor settings and deliberately broken test files. Encrypted files are
+        reported, because they may contain objects.
+        """
         self.files += 1
         try:
             data = utf8(data)
@@ -83,18 +88,18 @@ class Streams(Files):
                 for top in tops(node):
                     self._take(top, path)
         except Unparsable as error:
-            why = f"is not YAML: {error}"
+            why = f"is not valid YAML: {error}"
             if _TEMPLATE.search(chunk.text):
                 why = self._is_template
                 self._unrendered(seen, path, lines.at(seen.at))
             self._unread(path, why, first + error.line - 1)
 
     def _unrendered(self, seen: Peek, path: str, line: int) -> None:
-        """Take note of what the bytes of a template tell, where they do."""
+        """Process the apiVersion and kind, if detectable, of a template that is not valid YAML."""
 
     @property
     def _is_template(self) -> str:
-        return f"is a template: give what it renders to (helm template … | {self.pipe})"
+        return f"is a template; pass its rendered output instead (helm template … | {self.pipe})"
 
     def _take(self, node: Node, path: str) -> None:
         if why := closed(node):
@@ -111,20 +116,20 @@ class Streams(Files):
         if _irrelevant(data):
             return
         try:
-            found = [(1, *each) for each in from_json(data)]
-        except Unparsable as one:
-            try:  # several JSON documents in a row
-                found = [(line, *each) for text, line in stream(data) for each in from_json(text)]
-            except Unparsable as several:
-                # The one that came farther says better what is wrong.
-                self._flow_style(data, path, max(one, several, key=lambda e: e.line))
+            found = [(1, *entry) for entry in from_json(data)]
+        except Unparsable as single_error:
+            try:  # concatenated JSON documents
+                found = [(line, *entry) for text, line in stream(data) for entry in from_json(text)]
+            except Unparsable as stream_error:
+                # The parser that got further has the more useful error message.
+                self._flow_style(data, path, max(single_error, stream_error, key=lambda e: e.line))
                 return
         for first, line, api, kind, raw in found:
             self.documents += 1
             line += first - 1
             if self._wanted(api, kind, raw):
-                at = raw.find(b'"apiVersion"')
-                line += raw.count(b"\n", 0, at) if at > 0 else 0
+                offset = raw.find(b'"apiVersion"')
+                line += raw.count(b"\n", 0, offset) if offset > 0 else 0
                 try:
                     self._take(whole(raw, api, kind, line), path)
                 except Unparsable as error:
@@ -133,10 +138,10 @@ class Streams(Files):
                 self._pass(api, kind, path, line)
 
     def _flow_style(self, data: bytes, path: str, why: Unparsable) -> None:
-        """Read YAML that begins as JSON does; `why` it is no JSON."""
+        """Read flow-style YAML that starts like JSON. `why` is the error from the JSON parser."""
         lines, template = Lines(data), _TEMPLATE.search(data)
         try:
-            if data.lstrip().startswith(b"{{"):  # which YAML would take for a mapping of a mapping
+            if data.lstrip().startswith(b"{{"):  # YAML would parse this as a nested mapping
                 raise why
             nodes = [n for c in split(data) for n in from_yaml(c.text, lines.at(c.start))]
         except Unparsable:
@@ -144,7 +149,8 @@ class Streams(Files):
             return
         objects = [top for node in nodes for top in tops(node)]
         if not any(top.get("apiVersion") for top in objects):
-            self._unread(path, str(why), why.line)  # what YAML makes of a comment in JSON
+            # JSON with a comment can parse as meaningless YAML
+            self._unread(path, str(why), why.line)
             return
         self.documents += len(nodes)
         for top in objects:
@@ -152,13 +158,16 @@ class Streams(Files):
 
 
 def _irrelevant(text: bytes) -> bool:
-    """Whether the text holds no object, whatever it is: no apiVersion (Azure's are days), and no
-    line that a template fills in as a whole."""
+    """Return whether the text cannot contain a Kubernetes object, even if it is malformed.
+
+    That is the case if it has no apiVersion and no line that starts with a template action. Azure's
+    apiVersion values are dates and are ignored.
+    """
     return not _MAY_HOLD.search(text) and is_text(text)
 
 
 def documents_in(text: Node) -> list[Node]:
-    """Return the documents in a text inside an object; [] if it is not YAML."""
+    """Parse the YAML documents embedded in a string field; return [] if it is not valid YAML."""
     try:
         nodes = [*from_yaml(str(text.value).encode(), text.line + text.block)]
     except Unparsable:
@@ -167,9 +176,9 @@ def documents_in(text: Node) -> list[Node]:
 
 
 def tops(node: Node) -> Iterator[Node]:
-    """Yield a document, or the items of a list (`kubectl get -o json | jq .items`).
+    """Yield the document, or its items if it is an array (`kubectl get -o json | jq .items`).
 
-    Each list is read once, however often it is aliased.
+    Each array is visited once, regardless of how many YAML aliases refer to it.
     """
     todo, seen = [node], set()
     while todo:

@@ -1,4 +1,4 @@
-"""YAML and JSON into nodes that know their lines, by libyaml where it is there."""
+"""Parse YAML and JSON into nodes with line numbers, using libyaml if it is available."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 class Unparsable(Exception):
-    """`line` counts from 1 within the text that was given; the message is the parser's."""
+    """A YAML or JSON parse error. `line` is 1-based and relative to the parsed text."""
 
     def __init__(self, message: str, line: int) -> None:
         self.line = line
@@ -34,21 +34,21 @@ _POINTER = b"version https://git-lfs.github.com/spec/"
 
 
 def utf8(data: bytes) -> bytes:
-    """Return the bytes of a file as UTF-8; raise Unparsable if that fails.
+    """Convert the content of a file to UTF-8, or raise `Unparsable` if it is not usable text.
 
-    UTF-16 is accepted, because `>` in Windows PowerShell writes it.
+    UTF-16 is accepted because output redirection in Windows PowerShell produces it.
     """
     # A SOPS file whose apiVersion and kind are readable can still be checked.
     if encrypted := encryption_notice(data, partial=_is_opaque(data)):
         raise Unparsable(encrypted, 1)
     if data.startswith(_POINTER):
-        raise Unparsable("is a pointer of Git LFS, not the file itself: git lfs pull", 1)
+        raise Unparsable("is a Git LFS pointer, not the actual file; run git lfs pull", 1)
     if not data.startswith(_UTF16):
         return data
     try:
         return data.decode("utf-16").encode()
     except UnicodeDecodeError as error:
-        raise Unparsable("is not UTF-16, though it begins so", 1) from error
+        raise Unparsable("starts with a UTF-16 byte order mark but is not UTF-16", 1) from error
 
 
 def _is_opaque(data: bytes) -> bool:
@@ -57,7 +57,7 @@ def _is_opaque(data: bytes) -> bool:
 
 
 def is_text(data: bytes) -> bool:
-    """Whether words can be looked for in it: not where it is encrypted, for one."""
+    """Return whether the data is searchable UTF-8 text rather than binary or encrypted data."""
     try:
         return "\0" not in data.decode()
     except UnicodeDecodeError:
@@ -65,21 +65,25 @@ def is_text(data: bytes) -> bool:
 
 
 def closed(node: Node) -> str:
-    """Why apiVersion or kind do not tell what the object is, "" where they do: they are still to be
-    filled in (YAML takes a bare `{{ x }}` for a mapping without a key), or encrypted."""
-    told = [n.value for key in ("apiVersion", "kind") if (n := node.get(key))]
-    if any(v == {} or (isinstance(v, str) and ("{{" in v or "${" in v)) for v in told):
+    """Return the reason why an object's apiVersion or kind is unusable, or "" if both are usable.
+
+    They can be encrypted, or be template placeholders. YAML parses a bare `{{ x }}` as an empty
+    mapping.
+    """
+    values = [n.value for key in ("apiVersion", "kind") if (n := node.get(key))]
+    if any(v == {} or (isinstance(v, str) and ("{{" in v or "${" in v)) for v in values):
         return "is a template"
-    if any(isinstance(v, str) and v.startswith("ENC[") for v in told):
+    if any(isinstance(v, str) and v.startswith("ENC[") for v in values):
         return SOPS_NOTICE
     return ""
 
 
 def from_yaml(text: bytes, first_line: int = 1) -> Iterator[Node]:
-    """Yield the documents of a YAML or JSON text; raise Unparsable if it is none.
+    """Yield the documents in YAML or JSON text. Raises `Unparsable` on a syntax error.
 
-    Built from the parser's events, without recursion, and an alias is the node that it names: deep
-    nesting, and a few lines that alias each other a million times, cost what their bytes cost.
+    The tree is built from parser events without recursion, and aliases share the node that they
+    refer to. The cost is therefore proportional to the input size, even for deep nesting or a
+    "billion laughs" document.
     """
     tree = Tree(first_line)
     try:
@@ -101,36 +105,39 @@ def from_yaml(text: bytes, first_line: int = 1) -> Iterator[Node]:
 
 
 MOST = 400_000
-"""Values that aliases may add to a document. As in goyaml.v2, with which kubectl reads: beyond
-400,000 values the part of them that may come from aliases falls (decode.go)."""
+"""The maximum number of values that YAML aliases may add to a document.
+
+This follows goyaml.v2, which kubectl uses. It restricts the share of aliased values in documents
+with more than 400,000 values (decode.go).
+"""
 
 
 def _demand_few(document: Node, first_line: int) -> None:
-    met, _, there = extent(document)
-    if met - there > MOST:
+    expanded, _, distinct = extent(document)
+    if expanded - distinct > MOST:
         line = document.line - first_line + 1
-        raise Unparsable(f"aliases make more than {MOST:,} values of it", line)
+        raise Unparsable(f"YAML aliases expand to more than {MOST:,} values", line)
 
 
 def from_json(data: bytes) -> Iterator[tuple[int, str, str, bytes]]:
-    """Yield the objects of a JSON text as (line, apiVersion, kind, bytes), lists expanded.
+    """Yield (line, apiVersion, kind, bytes) for each object in JSON text, expanding Lists.
 
-    JSON from an API server is big and mostly uninteresting: whoever needs more than these parses
-    the bytes. Raises Unparsable.
+    API server output is large and mostly irrelevant, so only these fields are decoded. Callers
+    parse the bytes if they need more. Raises `Unparsable` if the JSON is invalid.
     """
-    if data.lstrip()[:1] == b"[":  # `jq .items`; a patch is such a list too, and holds none
+    if data.lstrip()[:1] == b"[":  # output of `jq .items`, or a JSON patch without objects
         head = _Head(kind="List", items=_decoded(data, list[msgspec.Raw], 1))
     else:
         head = _decoded(data, _Head, 1)
     if not head.kind.endswith("List") or head.items is None:
         yield 1, head.apiVersion, head.kind, data
         return
-    at, lines = 0, Lines(data)
+    offset, lines = 0, Lines(data)
     for raw in head.items:
         item = bytes(raw)
-        at = data.find(item, at)
-        line = lines.at(max(at, 0))
-        at = max(at, 0) + len(item)
+        offset = data.find(item, offset)
+        line = lines.at(max(offset, 0))
+        offset = max(offset, 0) + len(item)
         if item[:1] == b"{":
             inner = _decoded(item, _Head, line)
             api = inner.apiVersion or head.apiVersion
@@ -138,14 +145,14 @@ def from_json(data: bytes) -> Iterator[tuple[int, str, str, bytes]]:
 
 
 def whole(raw: bytes, api_version: str, kind: str, line: int) -> Node:
-    """All of one JSON object of `from_json`, at one line. Raises Unparsable."""
+    """Fully parse an object from `from_json`, with every node on `line`. May raise `Unparsable`."""
     try:
-        value = json.loads(raw)  # takes numbers that are too large for msgspec
+        value = json.loads(raw)  # accepts numbers that are too large for msgspec
         return plain({**value, "apiVersion": api_version, "kind": kind}, line)
     except UnicodeDecodeError as error:
         raise Unparsable("not UTF-8", line) from error
     except ValueError as error:
-        raise Unparsable(f"not JSON: {error}", line) from error
+        raise Unparsable(f"not valid JSON: {error}", line) from error
     except RecursionError as error:
         raise Unparsable(_DEEP, line) from error
 
@@ -157,9 +164,9 @@ def _decoded(data: bytes, what: type[T], line: int) -> T:
     try:
         return msgspec.json.decode(data, type=what)
     except msgspec.ValidationError as error:
-        raise Unparsable(f"no object of the API: {error}", line) from error
+        raise Unparsable(f"not a Kubernetes object: {error}", line) from error
     except msgspec.DecodeError as error:
-        raise Unparsable(f"not JSON: {error}", line) from error
+        raise Unparsable(f"not valid JSON: {error}", line) from error
     except UnicodeDecodeError as error:
         raise Unparsable("not UTF-8", line) from error
     except RecursionError as error:
@@ -167,23 +174,23 @@ def _decoded(data: bytes, what: type[T], line: int) -> T:
 
 
 def stream(data: bytes) -> Iterator[tuple[bytes, int]]:
-    """Yield the text and first line of each JSON document in a row; may raise Unparsable."""
+    """Yield the bytes and first line of each concatenated JSON document. May raise `Unparsable`."""
     try:
         text = data.decode()
     except UnicodeDecodeError as error:
         raise Unparsable("not UTF-8", 1) from error
-    decoder, at, line = json.JSONDecoder(), 0, 1
-    while found := _SOMETHING.search(text, at):
-        line += text.count("\n", at, found.start())
+    decoder, offset, line = json.JSONDecoder(), 0, 1
+    while found := _SOMETHING.search(text, offset):
+        line += text.count("\n", offset, found.start())
         try:
             _, end = decoder.raw_decode(text, found.start())
         except ValueError as error:
-            raise Unparsable(f"not JSON: {error}", line) from error
+            raise Unparsable(f"not valid JSON: {error}", line) from error
         except RecursionError as error:
             raise Unparsable(_DEEP, line) from error
         yield text[found.start() : end].encode(), line
         line += text.count("\n", found.start(), end)
-        at = end
+        offset = end
 
 
 _SOMETHING = re.compile(r"\S")

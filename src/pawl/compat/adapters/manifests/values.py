@@ -1,9 +1,9 @@
-"""Documents as the plain data that kubectl would send: what YAML says, in the types of JSON.
+"""Convert YAML documents to the JSON values that kubectl would send to the API server.
 
-kubectl turns YAML into JSON with sigs.k8s.io/yaml, whose rules are those of its goyaml.v2
-(resolve.go, decode.go): `yes` and `on` are true, 010 is eight, and a day or 12:30 is text. A key is
-text, whatever it looks like. What is null is left out, as the API takes it. An alias is the very
-value that it names.
+kubectl converts YAML with sigs.k8s.io/yaml, which follows goyaml.v2 (resolve.go, decode.go): `yes`
+and `on` are true, 010 is eight, and dates and times such as 12:30 are strings. Keys are always
+strings. Null fields are omitted, because the API treats them as unset. An alias shares the value
+that it refers to.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?"
 
 
 def scalar(text: str) -> Scalar:
-    """Return the JSON value of a plain word of YAML."""
+    """Return the JSON value of an unquoted YAML scalar."""
     if text in _BOOLS:
         return _BOOLS[text]
     bare = text.replace("_", "") if text[:1].isdigit() or text[:1] in ("-", "+") else text
@@ -50,22 +50,23 @@ def scalar(text: str) -> Scalar:
 
 
 def documents(data: bytes) -> Iterator[tuple[int, Any]]:
-    """Yield the line and value of each YAML or JSON document.
+    """Yield the line number and value of each YAML or JSON document.
 
-    Raises Unparsable at what cannot be read; its line counts within `data`.
+    Raises:
+        Unparsable: A document is invalid. The line number is relative to `data`.
     """
     if data.lstrip()[:1] in (b"{", b"["):
         try:
             yield from [(line, _json(part)) for part, line in stream(data)]
             return
         except Unparsable:
-            pass  # flow-style YAML begins so too, and its parser says better what is wrong
+            pass  # may be flow-style YAML; the YAML parser also gives better errors
     for node in from_yaml(data):
         yield node.line, value_of(node)
 
 
 def value_of(node: Node) -> Any:
-    """Return the node as dicts, lists and scalars; may raise Unparsable."""
+    """Convert a node to dicts, lists and scalars. Raises `Unparsable` if nested too deeply."""
     try:
         return _made(node, {})
     except RecursionError as error:
@@ -80,7 +81,7 @@ def _made(node: Node, made: dict[int, Any]) -> Any:
         value = node.value if node.quoted else scalar(node.value)
     elif isinstance(node.value, dict):
         pairs = ((key, _made(child, made)) for key, child in node.value.items())
-        value = {key: one for key, one in pairs if one is not None}
+        value = {key: item for key, item in pairs if item is not None}
     elif isinstance(node.value, list):
         value = [_made(child, made) for child in node.value]
     made[id(node)] = value

@@ -1,10 +1,10 @@
-"""Who selects objects in a kustomization, and what comes of it when only their apiVersion changes.
+"""Find kustomize selectors and predict how changing an object's apiVersion affects them.
 
-A kustomization selects what it patches by group, version and kind, and says nothing when its target
-matches no object: the patch is lost. A strategic merge patch must have the object's own apiVersion,
-or the build fails. Flux and Argo CD take the same patches in objects of their own.
+A kustomization selects patch targets by group, version and kind. If a target matches no object,
+kustomize silently drops the patch. A strategic merge patch must have the same apiVersion as its
+object, or the build fails. Flux and Argo CD accept the same patches in their custom resources.
 
-A name selects an object by what it is called in its file, and by all that it was called since
+A name selector matches an object's original name and every name that it has had during the build
 (kustomize, api/resmap/reswrangler.go, `Select`).
 """
 
@@ -31,17 +31,27 @@ _FILES = (".yaml", ".yml", *kustomize.NAMES)
 _SELECTS = frozenset(
     ("group", "version", "kind", "name", "namespace", "labelSelector", "annotationSelector")
 )
-"""The keys of a target (kustomize, api/types/selector.go)."""
+"""The keys of a kustomize patch target (kustomize, api/types/selector.go)."""
 _LABELLED = (("apps", "Deployment"), ("networking.k8s.io", "NetworkPolicy"))
-"""Kinds that left `extensions`, into whose selectors common labels go only in their new group
-(kustomize, api/internal/konfig/builtinpluginconsts/commonlabels.go)."""
+"""Kinds whose selectors get commonLabels in their new API group, but not in `extensions`.
+
+Source: kustomize, api/internal/konfig/builtinpluginconsts/commonlabels.go.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """A place that names objects. Of a target each part is a whole regular expression, and "" any;
-    a `patch` names one object exactly, in a file of its own or in that of the kustomization.
-    `writes`: it changes what it selects; `renames`: maybe the name too."""
+    """A selector in a kustomization, with its file and line.
+
+    For a patch target, `group`, `version`, `kind` and `name` are regular expressions that must
+    match in full, and "" matches any value.
+
+    Attributes:
+        patch: The selector is a merge patch, either inline or in its own file, and identifies
+            exactly one object.
+        writes: The selected objects are modified.
+        renames: The selected objects may be renamed.
+    """
 
     path: str
     line: int
@@ -54,7 +64,7 @@ class Selection:
     renames: bool = False
 
     def takes(self, api_version: str, kind: str) -> bool | None:
-        """Return whether it takes such objects; None for a pattern that cannot be judged."""
+        """Return whether the selector matches this type, or None if its pattern is too complex."""
         group, _, version = api_version.rpartition("/")
         if self.patch:
             return (self.group, self.version, self.kind) == (group, version, kind)
@@ -63,14 +73,17 @@ class Selection:
         return False if False in fits else None if None in fits else True
 
     def loses(self, api_version: str, kind: str, new: str) -> bool:
-        """Return whether it may take such objects, and not any more with the apiVersion `new`."""
+        """Return whether the selector may match this type now, but not with apiVersion `new`."""
         group, _, version = new.rpartition("/")
         pairs = ((self.group, group), (self.version, version))
         after = all(not pattern or _fits(pattern, text) for pattern, text in pairs)
         return self.takes(api_version, kind) is not False and (self.patch or not after)
 
     def names(self, name: str, *, affixed: bool) -> bool:
-        """Return whether it may mean the object of this name, which may be `affixed` by then."""
+        """Return whether the selector may match an object name.
+
+        Set `affixed` if kustomize may have added a prefix or suffix to the name.
+        """
         if affixed and (name in self.name or not _NAME.fullmatch(self.name)):
             return True
         if self.patch:
@@ -79,18 +92,26 @@ class Selection:
 
 
 def _fits(pattern: str, text: str) -> bool | None:
-    """Whether the whole text matches; None for a pattern that is more than words, `|` and a few
-    `.*`. Go's patterns take linear time, and Python's need not."""
+    """Return whether the pattern matches the whole text, or None if it is too complex to evaluate.
+
+    Only words, `|` and a few `.*` are supported. Go regular expressions run in linear time, but
+    Python's can backtrack for much longer.
+    """
     if not _PLAIN.fullmatch(pattern) or pattern.count("*") > 3:
         return None
     return bool(re.fullmatch(pattern, text))
 
 
 class Selections:
-    """Every place that selects objects, with its real path, below the directories `trees` and right
-    in those that are looked at `alone`; `skipped` are names that are not looked into.
+    """All kustomize selectors in a set of directories, with their real paths.
 
-    Which kustomization builds on which is not followed: each may hold any object."""
+    References between kustomizations are not followed, so any selector may apply to any object.
+
+    Args:
+        trees: Directories to search recursively.
+        alone: Directories to search without their subdirectories.
+        skipped: Directory names to ignore.
+    """
 
     def __init__(self, trees: Iterable[str], alone: Iterable[str], skipped: Iterable[str]) -> None:
         self.every: list[Selection] = []
@@ -103,7 +124,7 @@ class Selections:
             self._directory(os.path.realpath(directory), os.listdir(directory))
 
     def naming(self, api_version: str, kind: str, name: str) -> list[Selection]:
-        """Return those whose name may be this object's: all, if a patch may give it another."""
+        """Return the selectors that may match an object's name; all if a patch may rename it."""
         found = [s for s in self.every if s.names(name, affixed=self._affixed)]
         renamed = any(s.renames and s.takes(api_version, kind) is not False for s in found)
         return self.every if renamed else found
@@ -126,7 +147,7 @@ class Selections:
             here = todo.pop()
             if id(here) in seen:
                 continue
-            seen[id(here)] = here  # kept, so that no later node gets its id
+            seen[id(here)] = here  # keep a reference so that the id is not reused
             if isinstance(here.value, str):
                 inner = (
                     [*_documents(here.value.encode(), here.line)] if "kind" in here.value else []
@@ -136,14 +157,13 @@ class Selections:
                 continue
             self._affixed |= _affixes(here)
             self.every += _selections(here, path)
-            if not _is_target(
-                here.get("target")
-            ):  # which counts, whatever the patch says of itself
+            # An explicit target takes precedence over the type and name inside the patch.
+            if not _is_target(here.get("target")):
                 todo += here.children()
 
 
 def _affixes(node: Node) -> bool:
-    """Return whether it puts something before or behind names."""
+    """Return whether a kustomization or transformer adds a prefix or suffix to object names."""
     transforms = node.text("kind").endswith(("PrefixTransformer", "SuffixTransformer"))
     return transforms or bool(node.text("namePrefix") or node.text("nameSuffix"))
 
@@ -153,7 +173,7 @@ def _is_target(node: Node | None) -> bool:
 
 
 def _selections(here: Node, path: str) -> Iterator[Selection]:
-    """Yield what one mapping selects, without what stands deeper in it."""
+    """Yield the selectors that a mapping defines directly, ignoring nested mappings."""
     target, directory = here.get("target"), os.path.dirname(path)
     file = os.path.join(directory, here.text("path")) if here.text("path").isprintable() else ""
     if target and _is_target(target):
@@ -163,8 +183,8 @@ def _selections(here: Node, path: str) -> Iterator[Selection]:
             yield _selection(target, path)
     elif here.text("kind") in ("PatchTransformer", "PatchStrategicMergeTransformer"):
         names = [n.text() for n in reach(here, "paths[]") if n.text().isprintable()]
-        for each in (file, *(os.path.join(directory, name) for name in names)):
-            yield from _patches(_read(each), os.path.realpath(each))
+        for patch_file in (file, *(os.path.join(directory, name) for name in names)):
+            yield from _patches(_read(patch_file), os.path.realpath(patch_file))
     if (select := here.get("select")) and _is_target(select):  # the target of a replacement
         renames = any(
             n.text() in ("metadata", "metadata.name") for n in reach(here, "fieldPaths[]")
@@ -175,9 +195,9 @@ def _selections(here: Node, path: str) -> Iterator[Selection]:
     for other in (*reach(here, "reject[]"), *reach(here, "source")):
         if other.text("version") and (_is_target(other) or here.get("targets")):
             yield _selection(other, path)
-    if named := here.get("objref"):  # a variable of kustomize, which must find its object
-        yield from _patches([_named(named)], path, named.line, writes=False)
-    yield from _patches(reach(here, "patchesStrategicMerge[]"), path)  # Flux writes them out
+    if reference := here.get("objref"):  # a kustomize variable, whose object must exist
+        yield from _patches([_named(reference)], path, reference.line, writes=False)
+    yield from _patches(reach(here, "patchesStrategicMerge[]"), path)  # inline patches in Flux
     labels = here.get("commonLabels") or here.get("includeSelectors")
     if labels and labels.value != "false" and os.path.basename(path) in kustomize.NAMES:
         yield from (Selection(path, labels.line, g, "", kind, "") for g, kind in _LABELLED)
@@ -189,15 +209,15 @@ def _selection(node: Node, path: str, *, writes: bool = False, renames: bool = F
 
 
 def _renames(patch: Node, file: str) -> bool:
-    """Return whether a patch may change the name of its target; `file` is the one that it names."""
+    """Return whether a patch may rename its target. `file` is the path of the patch file."""
     texts = [patch.text("patch"), patch.text("jsonOp")]
     texts += (n.text() for n in reach(patch, "patch[].path"))
-    said = b"\n".join((*(text.encode() for text in texts), kustomize.content(file)))
-    return bool(patch.get("options", "allowNameChange") or _RENAMES.search(said))
+    patch_text = b"\n".join((*(text.encode() for text in texts), kustomize.content(file)))
+    return bool(patch.get("options", "allowNameChange") or _RENAMES.search(patch_text))
 
 
 def _named(reference: Node) -> Node:
-    """Return a reference to an object in the form of an object."""
+    """Convert an object reference to a minimal object with `metadata.name`."""
     name = reference.get("name") or Node("", reference.line)
     return Node({**_fields(reference), "metadata": Node({"name": name}, name.line)}, reference.line)
 
@@ -207,7 +227,7 @@ def _fields(node: Node) -> dict[str, Node]:
 
 
 def _read(path: str, may: re.Pattern[bytes] | None = None) -> list[Node]:
-    """Return the documents of a file; [] if kustomize could not read it either."""
+    """Return a file's YAML documents, or [] if it is unreadable or does not match `may`."""
     data = kustomize.content(path)
     return [*_documents(data)] if may is None or may.search(data) else []
 

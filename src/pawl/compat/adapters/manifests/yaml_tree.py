@@ -1,4 +1,4 @@
-"""A YAML document as nodes, grown from the events of a parser: no recursion, however deep it is."""
+"""Build a node tree from YAML parser events, without recursion so that any depth is safe."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _TYPED = frozenset(f"tag:yaml.org,2002:{name}" for name in ("bool", "int", "floa
 
 
 class UnknownAlias(Exception):
-    """An alias that nothing stands for, and its line."""
+    """A YAML alias refers to an undefined anchor. `line` is the line of the alias."""
 
     def __init__(self, name: str | None, line: int) -> None:
         self.line = line
@@ -21,7 +21,7 @@ class UnknownAlias(Exception):
 
 
 class Tree:
-    """One document after the other. Raises UnknownAlias."""
+    """Builds node trees for consecutive YAML documents. Raises `UnknownAlias` for a bad alias."""
 
     def __init__(self, first_line: int) -> None:
         self._first = first_line
@@ -34,7 +34,7 @@ class Tree:
         self._anchors: dict[str, Node] = {}
 
     def add(self, event: yaml.Event) -> Node | None:
-        """Add an event of the parser; return the document if it is complete, else None."""
+        """Add a parser event. Return the document if the event completes it, otherwise None."""
         if isinstance(event, yaml.ScalarEvent):
             self._scalar(event)
         elif isinstance(event, yaml.DocumentStartEvent):
@@ -62,7 +62,7 @@ class Tree:
 
     def _start(self, node: Node, anchor: str | None) -> None:
         self._open.append(_Open(node, anchor))
-        if anchor:  # seen from inside itself, it is nothing
+        if anchor:  # a recursive alias resolves to null
             self._anchors[anchor] = Node(None, node.line)
 
     def _scalar(self, event: yaml.ScalarEvent) -> None:
@@ -85,7 +85,7 @@ class Tree:
 
 
 class _Open:
-    """A mapping or sequence whose end has not come yet."""
+    """A YAML mapping or sequence that is still being parsed."""
 
     __slots__ = ("_key", "_merge", "anchor", "node", "wants_key")
 
@@ -96,7 +96,7 @@ class _Open:
         self._merge = False
 
     def begin(self, key: str | None, *, merge: bool = False) -> None:
-        """Set the key of the next value; None skips the value, because its key is no scalar."""
+        """Set the key for the next value. None skips the value because its key is not a scalar."""
         self._key, self._merge, self.wants_key = key, merge, False
 
     def put(self, node: Node) -> None:
