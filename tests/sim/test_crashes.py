@@ -39,6 +39,7 @@ def changes(cluster: SimCluster) -> Counter[tuple[str, str]]:
         ("in-place", True, "3.5.33", True),
         ("in-place", True, "3.6.8", True),
         ("in-place", True, "3.6.14", False),  # kubelets of control planes in steps of their own
+        ("in-place", False, "3.5.33", False),  # a canary API server instead of emulation
     ],
 )
 def test_a_crash_around_every_effect(

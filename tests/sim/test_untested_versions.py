@@ -6,6 +6,7 @@ import pytest
 from harness import virtual
 from msgspec.structs import replace
 
+from pawl.app.gitops.planned import planned
 from pawl.app.orders import approve
 from pawl.app.plan import Goal, plan
 from pawl.app.run import run
@@ -13,6 +14,7 @@ from pawl.compat.knowledge import bundle
 from pawl.compat.knowledge.store import shipped
 from pawl.model.errors import Refused
 from pawl.model.plan import Plan
+from pawl.model.settings.gitops import GitopsConfig
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
 from pawl.model.version import Minor
 from pawl.planning import render
@@ -83,3 +85,12 @@ async def test_other_release_data_matters_only_if_the_plans_differ() -> None:
     assert cluster.world.changes == []
     await run_elsewhere(cluster, other.sealed())
     assert cluster.world.changes
+
+
+@virtual
+async def test_gitops_plans_an_untested_minor_only_if_the_setting_allows_it() -> None:
+    session, versions = newest_cluster().session(), {"kubernetes": f"{KUBERNETES + 1}.0"}
+    with pytest.raises(Refused, match=r"PAWL-K003 .*gitops\.allow_untested"):
+        await planned(session, versions)
+    session.config = replace(session.config, gitops=GitopsConfig(allow_untested=True))
+    assert "PAWL-K007" in {f.code for f in (await planned(session, versions)).findings}

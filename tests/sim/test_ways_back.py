@@ -29,7 +29,7 @@ from support_clusters import cluster as facts
 from support_clusters import config
 
 QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=20.0, control_plane=20.0, node=10.0))
-RELEASES = {"1.35": "1.35.0", "1.36": "1.36.0", "1.37": "1.37.0", "3.5": "3.5.33", "3.6": "3.6.14"}
+RELEASES = {f"1.{m}": f"1.{m}.0" for m in range(24, 38)} | {"3.5": "3.5.33", "3.6": "3.6.14"}
 UP = Target(kubernetes="1.37.0", etcd="3.6.14")
 REPLACE = Target(
     kubernetes="1.37.0",
@@ -71,6 +71,15 @@ GOLDEN: dict[str, tuple[Callable[[], SimCluster], Target]] = {
     "add-ons of pawl.yaml": (with_own_add_ons, UP),
     "kubernetes alone": (of(), Target(kubernetes="1.37.0")),
     "no emulation": (of(), Target(kubernetes="1.37.0", two_step=False)),
+    "canary": (of(kubernetes="1.24.0", workers=1), Target(kubernetes="1.25.0")),
+    "canary, one control plane": (
+        of(kubernetes="1.30.0", etcd=1, control_planes=1, workers=1),
+        Target(kubernetes="1.31.0"),
+    ),
+    "two canaries, then emulation": (
+        of(kubernetes="1.29.0", etcd=1, control_planes=2, workers=1),
+        Target(kubernetes="1.32.0"),
+    ),
     "patch releases": (of(), Target(kubernetes="1.36.4", etcd="3.5.34")),
     "several minors": (of(kubernetes="1.35.0", etcd_version="3.4.45"), UP),
     "several minors, replace": (of(kubernetes="1.35.0", etcd_version="3.4.45"), REPLACE),

@@ -243,17 +243,29 @@ def test_no_controller_is_newer_than_what_an_api_server_emulates() -> None:
 
 
 @pytest.mark.parametrize(("kubernetes", "two_step"), [("1.29.0", True), ("1.36.0", False)])
-def test_without_emulation_the_point_of_no_return_comes_first(
+def test_without_emulation_a_canary_soaks_before_the_point_of_no_return(
     kubernetes: str, two_step: bool
 ) -> None:
-    minor = int(kubernetes.split(".")[1]) + 1
-    the_plan = made(
-        cluster(kubernetes=kubernetes), Target(kubernetes=f"1.{minor}.0", two_step=two_step)
-    )
-    order = [i for i in ids(the_plan, "control-plane/") if "stage" not in i]
-    assert order[0].endswith("backup-before-control-plane-finish")
-    assert order[1].endswith("point-of-no-return")
-    assert not [i for i in order if "/finish/" in i]
+    state, minor = cluster(kubernetes=kubernetes), int(kubernetes.split(".")[1]) + 1
+    target = Target(kubernetes=f"1.{minor}.0", two_step=two_step)
+    the_plan = made(state, target)
+    steps = [s for s in the_plan.steps if s.phase == "control-plane" and "stage" not in s.id]
+    assert [(s.id.split("/", 2)[2], s.exit.name) for s in steps[:7]] == [
+        ("backup-before-canary", "none"),
+        ("swap/cp-1", "best-effort"),
+        ("soak", "best-effort"),
+        ("backup-before-control-plane-finish", "best-effort"),
+        ("point-of-no-return", "best-effort"),
+        ("swap/cp-2", "snapshot"),
+        ("swap/cp-3", "snapshot"),
+    ]
+    assert not [s for s in steps if "/finish/" in s.id]
+
+    with_canary = steps[1].action.after(state)
+    remaining = [i for i in ids(made(with_canary, target), "control-plane/") if "stage" not in i]
+    assert remaining == [s.id for s in steps[2:]], "a new plan keeps the soak and the approval"
+    past_canary = made(steps[5].action.after(with_canary), target)
+    assert not [s for s in past_canary.steps if isinstance(s.action, PointOfNoReturn)]
 
 
 def test_a_patch_release_has_no_gate() -> None:

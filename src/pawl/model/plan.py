@@ -35,8 +35,8 @@ class Exit(msgspec.Struct, frozen=True, kw_only=True):
     """The way back that is open once this step is done: the one that `pawl rollback` takes then.
 
     `name` is its kind ("old-binary", "old-nodes", "old-add-on", "downgrade", "downgrade-cancel",
-    "upgrade", "snapshot"; "none" where there is none), `how` a sentence. Both come from
-    `pawl.planning.ways_back`.
+    "upgrade", "best-effort", "snapshot"; "none" where there is none), `how` a sentence. Both come
+    from `pawl.planning.ways_back`.
     """
 
     name: str

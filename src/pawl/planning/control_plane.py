@@ -5,6 +5,9 @@ new binary as the old minor (`--emulated-version`), then soaks, and only after a
 itself. Until that finish the old binary is an open way back, because nothing was served or stored
 that it does not know.
 
+Without emulation, one canary API server is upgraded first and soaks (`pawl.rules.canary`). The
+point of no return comes before the second API server.
+
 kube-controller-manager, kube-scheduler and cloud-controller-manager wait for the finish of *every*
 API server. The skew policy forbids them to be newer than what the oldest API server emulates
 (KEP-4330), and they gain nothing from going earlier; at one minor older they are always legal.
@@ -36,14 +39,16 @@ from pawl.model.facts.cluster import ApiServer, ClusterState, Controller, Node
 from pawl.model.facts.effective_version import effective
 from pawl.model.version import Minor, Version
 from pawl.planning.api_stops import API_SERVER, disruption
-from pawl.planning.backups import point_of_no_return
+from pawl.planning.backups import back_up, point_of_no_return
 from pawl.planning.control_plane_nodes import finish_with_kubelet, shares_restart
 from pawl.planning.draft import BEFORE_A_STOP, Draft
 from pawl.planning.kubeadm import plan_config_update
-from pawl.rules import renewal, skew
+from pawl.rules import canary, renewal, skew
 from pawl.rules.versions import apart, version_of
 
 FINISH = "control-plane-finish"
+Versions = Mapping[tuple[str, str], Version]
+"""A version for each (component, host)."""
 
 
 def plan_control_plane(draft: Draft, target: Version) -> None:
@@ -66,12 +71,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
         return
     old = _oldest_effective(draft.state, versions)
     already = _any_at(draft.state, target.minor_line)
-    two_step = (
-        draft.target.two_step
-        and old < target.minor_line
-        and skew.can_emulate(target, old)
-        and not already
-    )
+    two_step = draft.target.two_step and skew.can_emulate(target, old) and not already
     emulate = str(old) if two_step else ""
     crossing = old < target.minor_line
     gives_up_address = _gives_up_address(draft.state, target)
@@ -87,8 +87,8 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
         _replace(draft, target, emulate)
     else:
         _stage(draft, target)
-        if crossing and not two_step and not already:
-            _direct_gate(draft, target, old)
+        if _needs_canary(draft, target, versions):
+            _plan_canary(draft, target)
         _swap_all(draft, target, emulate)
         plan_config_update(draft, "control-plane")
     _finish(draft, target, old, gives_up_address)
@@ -156,17 +156,51 @@ def _beside(state: ClusterState, host: str) -> list[str]:
     return sorted(c.component for c in state.controllers if c.host == host)
 
 
-def _direct_gate(draft: Draft, target: Version, old: Minor) -> None:
+def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> bool:
+    """Return whether this is a minor upgrade without emulation that is not past its canary."""
+    new = target.minor_line
+    if draft.target.two_step and skew.can_emulate(target, Minor(new.major, new.minor - 1)):
+        return False
+    return max(versions).minor_line < new or canary.canary_host(draft.state, new) is not None
+
+
+def _plan_canary(draft: Draft, target: Version) -> None:
+    """Plan a snapshot, the canary API server, its soak and the point of no return.
+
+    A new plan for a cluster that already has its canary resumes with the soak.
+    """
+    base, new = f"control-plane/{target}", target.minor_line
+    host = canary.canary_host(draft.state, new)
+    if host is None:
+        host = _hosts(draft.state)[0].host
+        back_up(
+            draft,
+            f"{base}/{canary.BACKUP}",
+            f"Takes the last snapshot that contains no data written by {new}.",
+        )
+    server = next(a for a in draft.state.api_servers if a.host == host)
+    _renew(draft, server, target)
+    _swap(draft, server, target, "")
+    guards = Guarded(
+        component=API_SERVER,
+        version=str(target),
+        new=(host,),
+        held_back=tuple(name for name in _names(draft.state) if name != host),
+    )
+    draft.add(
+        f"{base}/soak",
+        Soak(gate="control-plane", seconds=draft.config.policy.soak.control_plane, guards=guards),
+        why=f"Monitors the cluster while only the canary API server on {host} runs {new}. Rolling "
+        "it back to the old binary is best effort.",
+    )
     point_of_no_return(
         draft,
-        f"control-plane/{target}",
+        base,
         PointOfNoReturn(
             approval=FINISH,
-            loses=f"From then on API servers of {target.minor_line} may store what {old} cannot "
-            "read.",
-            guards=Guarded(
-                component="kube-apiserver", version=str(target), held_back=_names(draft.state)
-            ),
+            loses=f"After this step, only an etcd snapshot rolls the API servers back from {new}. "
+            f"Before it, the canary on {host} can return to the old binary as a best effort.",
+            guards=guards,
         ),
     )
 
@@ -343,10 +377,16 @@ def _controllers(draft: Draft, target: Version) -> None:
             )
 
 
-def go_back(draft: Draft, to: Mapping[tuple[str, str], Version]) -> None:
-    """Add the steps that bring each (component, host) to the older version that `to` names, which
-    is open until the finish of the two-step upgrade. A new machine whose predecessor still stands
-    is retired instead."""
+def go_back(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
+    """Add the steps that roll each (component, host) back to the version that `to` gives.
+
+    A replacement machine whose predecessor still exists is retired instead.
+
+    Args:
+        draft: The plan to extend. It is refused if an API server already serves a newer minor.
+        to: The old version for each (component, host).
+        best_effort: Roll back a canary API server although it serves a newer minor.
+    """
     state = draft.state
     beyond = [
         a.host
@@ -355,11 +395,11 @@ def go_back(draft: Draft, to: Mapping[tuple[str, str], Version]) -> None:
         and (m := effective(a, state)) is not None
         and m > target.minor_line
     ]
-    if beyond:
+    if beyond and not best_effort:
         draft.refuse(
             f"API server {', '.join(beyond)} already serves a newer minor than "
-            f"{min(to.values()).minor_line}: after the finish the old binary is no safe way back; "
-            "restore a snapshot of etcd, or stay.",
+            f"{min(to.values()).minor_line}, so the old binary might not be able to read all "
+            "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
             "P005",
         )
         return
@@ -371,25 +411,38 @@ def go_back(draft: Draft, to: Mapping[tuple[str, str], Version]) -> None:
             retired.add(host)
         elif old:
             _retire(draft, old, host, "It was being retired, and has left the balancer already.")
+    remaining = {(name, host): old for (name, host), old in to.items() if host not in retired}
+    # Controllers must not be newer than an API server, so they normally roll back first. A canary
+    # is a minor ahead of them already, and would be two ahead after their rollback.
+    parts = (_roll_back_controllers, _roll_back_api_servers)
+    for roll_back in reversed(parts) if best_effort else parts:
+        roll_back(draft, state, remaining)
+
+
+def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> None:
     for component in CONTROLLERS:
         for c in state.controllers:
             now, target = version_of(c.component, c, state), to.get((component, c.host))
-            if c.component != component or c.host in retired or target is None:
-                continue
-            if now is not None and now > target:
+            if c.component == component and now and target and now > target:
                 _swap_back(draft, c, now, target)
+
+
+def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> None:
     for server in _hosts(state):
         now, target = version_of(API_SERVER, server, state), to.get((API_SERVER, server.host))
-        if server.host in retired or target is None:
+        if target is None:
             continue
         action = SwapApiServer(host=server.host, source=str(now or ""), target=str(target))
         if now == target and action.reached(draft.state):
             continue
+        serves = effective(server, state)
         draft.stage("control-plane", server.host, API_SERVER, target)
         draft.add(
             f"control-plane/{target}/swap/{server.host}",
             action,
-            why="Back to the old binary, which knows everything that was stored meanwhile.",
+            why="Restarts the canary API server with the old binary (best effort)."
+            if serves and serves > target.minor_line
+            else "Back to the old binary, which knows everything that was stored meanwhile.",
             disruption=disruption(server.host, draft.state, draft.config),
         )
 

@@ -50,6 +50,8 @@ from pawl.report.tracks import Track, tracks
 from pawl.rules.predict import busy_seconds, schedule
 
 Outcome = Literal["done", "failed", "not finished", "waiting"]
+ROLLBACK_LIMITS = ("PAWL-C005", "PAWL-C029")
+"""The warnings about a best-effort rollback, which the report repeats."""
 LOOK_BACK = 600.0
 """Seconds before a run's first change that tell how fast the cluster is by itself."""
 
@@ -225,6 +227,7 @@ def build(
         notes=(
             *inventory_notes,
             *filter(None, [sentence(moves)]),
+            *(f.message for f in plan.findings if f.code in ROLLBACK_LIMITS),
             *(_way_back(events) if outcome != "done" else []),
         ),
         drained=moves,

@@ -29,6 +29,7 @@ async def planned(cluster: Cluster, versions: Bundle) -> Plan:
             etcd=versions.get("etcd", ""),
             kubernetes=versions.get("kubernetes", ""),
             strategies=strategies,
+            allow_untested=cluster.config.gitops.allow_untested,
             only=() if "kubernetes" in versions else ("etcd",),
         ),
         keep=False,

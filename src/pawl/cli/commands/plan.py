@@ -136,7 +136,7 @@ def plan(
     ] = None,
     pool: Annotated[str, Parameter(help="Only the nodes of this pool.")] = "",
     single_step: Annotated[
-        bool, Parameter(help="No emulation first: gives up the way back.", negative=())
+        bool, Parameter(help="Use a canary API server instead of emulation.", negative=())
     ] = False,
     allow_untested: Annotated[
         bool, Parameter(help="Plan a minor that the release data does not cover.", negative=())

@@ -60,7 +60,8 @@ async def rollback(
         if back is None:
             return _by_hand(found, output, yes=yes)
         if output != "json":
-            print("\n".join([*render.summary(back), "", render.table(back)]))
+            warnings = render.findings(back.findings)
+            print("\n".join([*render.summary(back), *warnings, "", render.table(back)]))
         elif not yes:
             print(encode(back).decode().rstrip())
         if taken.then:

@@ -20,3 +20,6 @@ class GitopsConfig(Section, frozen=True, kw_only=True):
     """Parts whose machines are made anew; the others are changed in place."""
     soak: Seconds = 0.0
     """How long versions must have run here before they are promoted to the next environment."""
+    allow_untested: bool = False
+    """Plan a minor version that the release data does not cover, like `pawl plan
+    --allow-untested`."""

@@ -34,6 +34,7 @@ from pawl.model.actions import (
 from pawl.model.actions.etcd_member import SwapMember
 from pawl.model.errors import Refused
 from pawl.model.facts.cluster import ClusterState
+from pawl.model.findings import Finding, Severity
 from pawl.model.plan import Origin, Plan, Step, Target
 from pawl.model.settings.config import Config
 from pawl.model.version import Version
@@ -46,6 +47,7 @@ from pawl.planning.draft import Draft
 from pawl.planning.planner import source_of
 from pawl.planning.ways_back.undo import Undo, pair
 from pawl.planning.ways_back.ways import NOTHING, steps_to_undo
+from pawl.rules import canary
 from pawl.rules.run_view import RunView
 
 PREFIX = "back/"
@@ -71,7 +73,8 @@ def plan_back(
             ]
         )
     actions = [a for step, _ in changed for a in _apart(step.action)]
-    found = _plan(plan, Origin(run=view.run, kept=kept), actions, state, config)
+    warnings = tuple(_best_effort_warning(step, back) for step, back in changed if back.best_effort)
+    found = _plan(plan, Origin(run=view.run, kept=kept), actions, state, config, warnings=warnings)
     if found is None:
         raise Refused(
             [
@@ -81,6 +84,17 @@ def plan_back(
             ]
         )
     return found
+
+
+def _best_effort_warning(step: Step, back: Undo) -> Finding:
+    backup = f"{step.id.partition('/swap/')[0]}/{canary.BACKUP}"
+    return Finding(
+        code="PAWL-C029",
+        severity=Severity.WARNING,
+        subject="control plane",
+        message=back.exit.how,
+        remedy=f"If the old binary fails, restore the etcd snapshot of step {backup}.",
+    )
 
 
 def plan_before_restore(
@@ -93,7 +107,7 @@ def plan_before_restore(
     actions: list[AnyAction] = [
         action
         for step, back in changed
-        if not back.closed and step.phase != "etcd"
+        if not (back.closed or back.best_effort) and step.phase != "etcd"
         for action in _apart(step.action)
         if not isinstance(action, SwapMember)
     ]
@@ -127,6 +141,7 @@ def _plan(
     state: ClusterState,
     config: Config,
     ready: Restored | None = None,
+    warnings: tuple[Finding, ...] = (),
 ) -> Plan | None:
     """Return the plan that takes back these actions, given with the newest first, and lays binaries
     `ready`; None where that leaves nothing to do."""
@@ -140,7 +155,7 @@ def _plan(
     _add_ons(draft, actions, "after")
     _kube_proxies(draft, actions)
     _nodes(draft, actions)
-    _control_plane(draft, actions)
+    _control_plane(draft, actions, best_effort=bool(warnings))
     _etcd(draft, actions)
     _add_ons(draft, actions, "before")
     for (component, host), version in (ready or {}).items():
@@ -163,6 +178,7 @@ def _plan(
         target=draft.target,
         source=source_of(state),
         origin=origin,
+        findings=warnings,
         pace=config.policy.pace,
         binaries=plan.binaries,
         graceful_stops=draft.graceful_stops,
@@ -239,7 +255,7 @@ def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
             plan_nodes.go_back(draft, nodes, Version.parse(source), replace=replace_them)
 
 
-def _control_plane(draft: Draft, actions: list[AnyAction]) -> None:
+def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool) -> None:
     to: dict[tuple[str, str], Version] = {}
     for action in actions:
         match action:
@@ -254,7 +270,7 @@ def _control_plane(draft: Draft, actions: list[AnyAction]) -> None:
                         to[c.component, new] = Version.parse(action.source)
                 to[API_SERVER, new] = Version.parse(action.source)
     if to:
-        plan_control_plane.go_back(draft, to)
+        plan_control_plane.go_back(draft, to, best_effort=best_effort)
 
 
 def _etcd(draft: Draft, actions: list[AnyAction]) -> None:

@@ -5,6 +5,8 @@ What closes a way:
                   then the online downgrade is the way, where etcd offers one
   API servers     once one of them serves the new minor itself, objects may be stored that the old
                   binary does not know; until then (the two-step upgrade) the old binary is the way
+  a canary        without emulation, the first API server rolls back as a best effort until a second
+                  component is upgraded
 """
 
 from __future__ import annotations
@@ -38,9 +40,12 @@ from pawl.model.plan import Exit
 from pawl.model.version import Minor, Version, minor_of
 from pawl.planning.etcd import coming_minor
 from pawl.rules import etcd, skew
+from pawl.rules.canary import canary_host
 from pawl.rules.versions import version_of
 
 AddedOrRetired = AddNode | RetireNode | AddControlPlane | RetireControlPlane
+BEST_EFFORT = "best-effort"
+"""The name of the rollback path of a canary API server."""
 
 
 class Undo(NamedTuple):
@@ -50,6 +55,10 @@ class Undo(NamedTuple):
     exit: Exit
     closed: bool = False
     stays: str = ""
+
+    @property
+    def best_effort(self) -> bool:
+        return self.exit.name == BEST_EFFORT
 
 
 def _way(name: str, how: str) -> Undo:
@@ -174,6 +183,14 @@ def _api_server(action: SwapApiServer, state: ClusterState) -> Undo:
     server = state.api_server(action.host)
     if action.emulate and server is not None and server.version is None:
         return _control_plane(source)  # it was stopped, and is never started but as the old minor
+    crosses = source.minor_line < target.minor_line and not action.emulate
+    if crosses and canary_host(state, target.minor_line) == action.host:
+        return _way(
+            BEST_EFFORT,
+            f"The canary API server on {action.host} returns to {source} on the current data. "
+            "This is best effort: Kubernetes does not support downgrades, and fields that only "
+            f"{target.minor_line} knows may be lost.",
+        )
     return _serves(action.host, source.minor_line + 1, state) or _control_plane(source)
 
 

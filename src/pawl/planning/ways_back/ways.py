@@ -8,6 +8,7 @@ cannot go back without a loss, the last way is the snapshot that was made before
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 import msgspec
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from pawl.model.actions import BackupEtcd
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Exit, Plan, Step
 from pawl.planning.ways_back.undo import Undo, undo
+from pawl.rules import canary
 from pawl.rules.run_view import RunView
 
 NOTHING = Exit(name="none", how="Nothing was changed yet that would need a way back.")
@@ -39,28 +41,46 @@ class Way(msgspec.Struct, frozen=True, kw_only=True):
 def with_exits(steps: Sequence[Step], state: ClusterState) -> tuple[Step, ...]:
     """Return the steps of a plan for `state`, each with the way back that is open once it is done:
     the first that `open_ways` gives then."""
-    told, backup, found = NOTHING, "", []
+    told, found = NOTHING, []
+    backups: list[str] = []
     for step in steps:
         state = step.action.after(state)
         if isinstance(step.action, BackupEtcd):
-            backup = step.id
+            backups.append(step.id)
         if back := undo(step.action, state):
-            told = _exit(back, backup)
+            restores = _snapshots(back.exit.how, backups) if back.closed else []
+            told = restores[0].exit if restores else back.exit
         found.append(replace(step, exit=told))
     return tuple(found)
 
 
-def _exit(back: Undo, backup: str) -> Exit:
-    """Return the exit of a step; where it is closed, the snapshot that step `backup` has made."""
-    return _snapshot(back.exit.how, backup) if back.closed and backup else back.exit
+def _snapshots(why: str, backups: Sequence[str]) -> list[Way]:
+    """Return the rollback paths that restore a snapshot, the newest snapshot first.
+
+    Args:
+        why: The reason why a snapshot is needed.
+        backups: The IDs of the steps that took a snapshot before the change, oldest first.
+
+    Returns:
+        The path to the last snapshot. If a canary API server ran before that snapshot was taken,
+        also the path to the snapshot from before the canary.
+    """
+    if not backups:
+        return []
+    *earlier, last = backups
+    before_canary = f"{last.rpartition('/')[0]}/{canary.BACKUP}"
+    if before_canary not in earlier:
+        return [_snapshot(why, last)]
+    caveat = " It contains the canary's writes, which the old binary reads only as a best effort."
+    return [_snapshot(why, last, caveat), _snapshot(why, before_canary)]
 
 
-def _snapshot(why: str, backup: str) -> Exit:
-    return Exit(
-        name=SNAPSHOT,
-        how=f"{why} The snapshot of {backup} is put back: everything written since is lost, and "
-        "the API is away meanwhile.",
+def _snapshot(why: str, backup: str, caveat: str = "") -> Way:
+    how = (
+        f"{why} The snapshot of {backup} is put back: everything written since is lost, and "
+        f"the API is away meanwhile.{caveat}"
     )
+    return Way(exit=Exit(name=SNAPSHOT, how=how), kept=backup)
 
 
 def open_ways(plan: Plan, view: RunView, state: ClusterState) -> tuple[Way, ...]:
@@ -79,16 +99,21 @@ def open_ways(plan: Plan, view: RunView, state: ClusterState) -> tuple[Way, ...]
                 return (*found, *_restored(plan, view, *lost))
             newest = newest or back.exit
             lost = (step.id, back.stays) if back.stays else lost
+            if back.best_effort:
+                newest, lost = back.exit, (step.id, "Use this if the best-effort rollback fails.")
         if newest:
             told.append(newest)
             found.append(Way(exit=_together(told), kept=kept))
     return (*found, *_restored(plan, view, *lost))
 
 
-def _restored(plan: Plan, view: RunView, step_id: str, why: str) -> Iterator[Way]:
-    """Yield the way to the newest snapshot before this step, if there is one."""
-    if step_id and (backup := _backup_before(plan, view, step_id)):
-        yield Way(exit=_snapshot(why, backup), kept=backup)
+def _restored(plan: Plan, view: RunView, step_id: str, why: str) -> list[Way]:
+    """Return the rollback paths that restore a snapshot from before this step ("" for no step)."""
+    if not step_id:
+        return []
+    before = takewhile(lambda step: step.id != step_id, plan.steps)
+    backups = [s.id for s in before if isinstance(s.action, BackupEtcd) and view.step(s.id).done]
+    return _snapshots(why, backups)
 
 
 def told(plan: Plan, view: RunView, state: ClusterState) -> str:
@@ -132,14 +157,3 @@ def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
 def _together(exits: Sequence[Exit]) -> Exit:
     """Return one exit for several that are taken one after the other."""
     return Exit(name=exits[-1].name, how=" ".join(e.how for e in exits))
-
-
-def _backup_before(plan: Plan, view: RunView, step_id: str) -> str:
-    """Return the newest step before this one that has made a snapshot, "" for none."""
-    made = ""
-    for step in plan.steps:
-        if step.id == step_id:
-            return made
-        if isinstance(step.action, BackupEtcd) and view.step(step.id).done:
-            made = step.id
-    return made

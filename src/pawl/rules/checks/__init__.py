@@ -49,6 +49,7 @@ SUBJECTS = (
 
 CODES: dict[str, str] = {
     **REGISTRY.codes,
+    "PAWL-C029": "the rollback is best effort",
     "PAWL-P001": "the target cannot be reached as requested",
     "PAWL-P002": "the planner needs a component that is down",
     "PAWL-P003": "the strategy cannot be used on this cluster",

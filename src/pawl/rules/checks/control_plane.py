@@ -167,16 +167,20 @@ def two_step(facts: Facts) -> Iterator[Finding]:
     if span is None or span[0] >= target.minor_line:
         return
     if not facts.target.two_step:
-        why, remedy = "was switched off", "Leave out --single-step to keep a way back."
+        last, why = target.minor_line, "--single-step disables API server emulation"
+        remedy = f"For targets after {EMULATION_FLOOR}, omit --single-step to keep a safe rollback."
     elif span[0] < EMULATION_FLOOR:
-        why = f"needs binaries that emulate {span[0]}, which none does before 1.32"
-        remedy = "The plan makes a proven snapshot before it; say so before you start."
+        last = min(target.minor_line, EMULATION_FLOOR)
+        why = f"API servers cannot emulate a version before {EMULATION_FLOOR}"
+        remedy = "Check the canary during its soak, before you approve the point of no return."
     else:
         return
     yield finding(
         "C005",
         "control plane",
-        f"The two-step upgrade {why}: after the first API server only a snapshot leads back.",
+        f"{why}, so each minor upgrade up to {last} starts with a canary API server. Rolling the "
+        "canary back to the old binary is best effort. After the point of no return, only an etcd "
+        "snapshot rolls the API servers back.",
         remedy,
         warn=True,
     )

@@ -53,7 +53,7 @@ def target_known(facts: Facts) -> Iterator[Finding]:
         f"not covered by the release data (as of {facts.knowledge.as_of}), so pawl cannot check "
         "for breaking changes.",
         f"Install newer data with `pawl data update`, or plan without those checks with "
-        f"`pawl plan {options}`.",
+        f"`pawl plan {options}` (for GitOps, set gitops.allow_untested in pawl.yaml).",
     )
 
 

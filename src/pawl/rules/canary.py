@@ -1,0 +1,33 @@
+"""The canary API server of a minor upgrade that cannot use `--emulated-version`.
+
+One API server runs the new minor during a soak, while the others and all controllers stay old. The
+canary can write fields and storage versions that the old release does not know, and Kubernetes does
+not support downgrades. A rollback to the old binary is therefore only best effort.
+"""
+
+from __future__ import annotations
+
+from pawl.model.facts.cluster import ClusterState
+from pawl.model.version import Minor
+from pawl.rules.versions import version_of
+
+BACKUP = "backup-before-canary"
+"""The last part of the ID of the step that takes a snapshot before the canary starts."""
+
+
+def canary_host(state: ClusterState, minor: Minor) -> str | None:
+    """Return the host of the canary for `minor`, or None if the cluster has no such canary.
+
+    An API server is the canary if no other API server and no controller has a binary of `minor` or
+    later. A stopped component counts with the binary that it would start.
+    """
+    components = [("kube-apiserver", server) for server in state.api_servers]
+    upgraded = [
+        (name, fact.host, version.minor_line)
+        for name, fact in (*components, *((c.component, c) for c in state.controllers))
+        if (version := version_of(name, fact, state)) and version.minor_line >= minor
+    ]
+    match upgraded:
+        case [("kube-apiserver", host, runs)] if runs == minor:
+            return host
+    return None

@@ -1,0 +1,148 @@
+"""Minor upgrades without emulation: the canary API server, its soak and its rollback paths.
+
+test_ways_back.py takes every rollback path after each completed step.
+"""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+from harness import RUN, Crash, CutEach, Watch, drive, planned, versions, virtual
+from msgspec.structs import replace
+from test_rollback import QUICK, killed
+from test_ways_back import led_to, runs
+
+from pawl.app.ways_back import take, ways_back
+from pawl.engine.effects import Effect
+from pawl.model.errors import Refused
+from pawl.model.plan import Plan, Target
+from pawl.report.report import build
+from pawl.simulator.cluster import SimCluster
+
+TARGET = Target(kubernetes="1.31.0", only=("control-plane",))
+HOP = "control-plane/1.31.0"
+LAYOUTS = pytest.mark.parametrize("kubeadm", [False, True], ids=["systemd", "kubeadm"])
+
+
+def old_cluster(*, kubeadm: bool = False) -> SimCluster:
+    return SimCluster(policy=QUICK, elections=None, kubernetes="1.30.0", workers=1, kubeadm=kubeadm)
+
+
+async def with_canary(cluster: SimCluster) -> Plan:
+    """Run the upgrade until it waits for the approval of its point of no return."""
+    policy = replace(QUICK, approvals=("control-plane-finish",))
+    cluster.config = replace(cluster.config, policy=policy)
+    plan = planned(cluster, TARGET)
+    ended = await drive(cluster, plan, wait=False)
+    assert "needs the approval control-plane-finish" in ended.why
+    return plan
+
+
+@virtual
+async def test_plan_rollback_and_reports_state_that_the_rollback_is_best_effort() -> None:
+    cluster = old_cluster()
+    plan = await with_canary(cluster)
+    assert [a.version for a in cluster.state().api_servers] == ["1.31.0", "1.30.0", "1.30.0"]
+    assert versions(cluster)["controllers"] == {"1.30.0"}
+    notes = build(plan, cluster.journal.events(RUN), None).notes
+    assert len([note for note in notes if "best effort" in note]) == 2, "warning and rollback path"
+
+    found = await ways_back(cluster.session(), RUN)
+    assert [way.exit.name for way in found.ways] == ["best-effort", "snapshot"]
+    assert found.ways[1].kept == f"{HOP}/backup-before-canary"
+    back = (await take(found, cluster.session())).plan
+    assert back is not None
+    assert [f.code for f in back.findings] == ["PAWL-C029"]
+    assert found.ways[1].kept in back.findings[0].remedy
+    assert (await drive(cluster, back, run="run-back")).outcome == "done"
+    assert back.findings[0].message in build(back, cluster.journal.events("run-back"), None).notes
+
+
+@virtual
+async def test_plan_to_the_old_minor_refers_to_rollback() -> None:
+    cluster = old_cluster()
+    await with_canary(cluster)
+    with pytest.raises(Refused, match=r"PAWL-P005 .*`pawl rollback`"):
+        planned(cluster, replace(TARGET, kubernetes="1.30.0"))
+
+
+@LAYOUTS
+@virtual
+async def test_snapshot_remains_available_if_the_old_binary_fails(kubeadm: bool) -> None:
+    cluster = old_cluster(kubeadm=kubeadm)
+    before = runs(cluster.state())
+    await with_canary(cluster)
+    cluster.world.never_ready.add(("kube-apiserver@cp-1", "1.30.0"))
+    back = (await take(await ways_back(cluster.session(), RUN), cluster.session())).plan
+    assert back is not None
+    assert (await drive(cluster, back, run="run-back")).outcome == "failed"
+
+    found = await ways_back(cluster.session(), RUN)
+    snapshot = found.ways[-1]
+    assert (await take(found, cluster.session(), snapshot.kept)).commands
+    cluster.world.never_ready.clear()
+    assert await led_to(cluster, found, snapshot) == before
+
+
+@virtual
+async def test_unhealthy_canary_stops_the_run_before_the_second_api_server() -> None:
+    cluster = old_cluster()
+
+    class FailDuringSoak(Watch):
+        async def after(self, effect: Effect) -> None:
+            if effect.name == "enable-balancer":
+                cluster.world.later(15.0, lambda: cluster.world.stop(canary, "kube-apiserver"))
+
+    canary = cluster.world.host("cp-1")
+    ended = await drive(cluster, planned(cluster, TARGET), hook=FailDuringSoak())
+    assert ended.outcome == "failed"
+    assert f"{HOP}/soak" in ended.why
+    assert [a.version for a in cluster.state().api_servers[1:]] == ["1.30.0", "1.30.0"]
+
+
+@virtual
+async def test_both_snapshots_are_offered_after_the_point_of_no_return() -> None:
+    cluster = old_cluster()
+    await killed(cluster, TARGET, f"{HOP}/swap/cp-2", "enable-balancer")
+    newer, older = (await ways_back(cluster.session(), RUN)).ways
+    assert newer.kept == f"{HOP}/backup-before-control-plane-finish"
+    assert older.kept == f"{HOP}/backup-before-canary"
+    assert ["best effort" in way.exit.how for way in (newer, older)] == [True, False]
+
+
+@LAYOUTS
+@pytest.mark.parametrize("host", ["cp-1", "cp-2"], ids=["canary", "second"])
+@pytest.mark.parametrize("effect", ["drain-balancer", "stop", "switch", "start"])
+@virtual
+async def test_every_offered_rollback_works_after_a_crash_within_a_step(
+    kubeadm: bool, host: str, effect: str
+) -> None:
+    cluster = old_cluster(kubeadm=kubeadm)
+    before = runs(cluster.state())
+    await killed(cluster, TARGET, f"{HOP}/swap/{host}", effect)
+    found = await ways_back(cluster.session(), RUN)
+    assert found.ways
+    if host == "cp-2":
+        still_old = effect in ("drain-balancer", "stop")
+        assert found.ways[0].exit.name == ("best-effort" if still_old else "snapshot")
+    for way in found.ways:
+        assert await led_to(cluster.copied(), found, way) == before, way
+
+
+@LAYOUTS
+@virtual
+async def test_best_effort_rollback_survives_a_crash_around_every_effect(kubeadm: bool) -> None:
+    cluster = old_cluster(kubeadm=kubeadm)
+    before = runs(cluster.state())
+    await with_canary(cluster)
+    back = (await take(await ways_back(cluster.session(), RUN), cluster.session())).plan
+    assert back is not None
+    hook, ended, attempts = CutEach(), None, 0
+    while ended is None:
+        attempts += 1
+        with contextlib.suppress(Crash):
+            ended = await drive(cluster, back, hook=hook, holder=f"p-{attempts}", run="run-back")
+    assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+    assert attempts > 8
+    assert runs(cluster.state()) == before
