@@ -130,6 +130,23 @@ async def test_only_sick_pods_are_let_go_and_the_budget_is_as_before() -> None:
     clean(cluster)
 
 
+@pytest.mark.parametrize(
+    ("source", "target", "refused"),
+    [("1.25.0", "1.26.0", True), ("1.24.0", "1.27.0", True), ("1.25.0", "1.27.0", False)],
+)
+@virtual
+async def test_unhealthy_pods_block_a_drain_before_the_eviction_policy_exists(
+    source: str, target: str, refused: bool
+) -> None:
+    cluster = SimCluster(kubernetes=source)
+    cluster.world.pods = sick().world.pods
+    forecast = forecast_drains(
+        workload_facts(cluster.world), cluster.state(), Target(kubernetes=target), patience=60.0
+    )
+    (obstacle,) = (o for o in forecast.others if o.code == "W103")
+    assert (obstacle.severity is Severity.BLOCKER) is refused
+
+
 @virtual
 async def test_what_the_plan_does_not_name_is_not_loosened() -> None:
     """Tightened after the preflight: the run pauses, says what it waits for, touches nothing."""

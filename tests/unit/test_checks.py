@@ -622,6 +622,16 @@ def test_how_an_api_server_stops_is_mended_at_one_go(
         assert re.search(remedy, f.remedy)
 
 
+@pytest.mark.parametrize(("version", "recommended"), [("1.26.0", False), ("1.27.0", True)])
+def test_shutdown_remedy_names_only_flags_that_the_running_release_accepts(
+    version: str, recommended: bool
+) -> None:
+    state = part("cp-1", "kube-apiserver", flags=("--v=2",), version=version)()
+    found = checks.run(Facts(state=state, target=GOAL, config=config(state)))
+    (remedy,) = (f.remedy for f in found if f.code == "PAWL-C012" and "cp-1" in f.subject)
+    assert ("--shutdown-watch-termination-grace-period" in remedy) is recommended
+
+
 def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() -> None:
     state = part("cp-1", "kube-apiserver", flags=("--shutdown-delay-duration=30s",))()
     balancer = LoadBalancerConfig(kind="health", detection_time=6.0)

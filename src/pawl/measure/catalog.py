@@ -166,7 +166,9 @@ CATALOG: tuple[Gate, ...] = (
     ),
     _OfCluster(
         name="api-latency", limit=1.0, unit="s",
-        query=_p99("le", "apiserver_request_sli_duration_seconds", _READS),
+        # Kubernetes 1.26 renamed the metric from "slo" to "sli".
+        query=f"{_p99('le', 'apiserver_request_sli_duration_seconds', _READS)} or "
+        f"{_p99('le', 'apiserver_request_slo_duration_seconds', _READS)}",
         why="The SLO of a single object; LIST and WATCH are left out.",
     ),
     _OfCluster(

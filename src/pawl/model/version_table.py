@@ -21,6 +21,9 @@ packages on pkgs.k8s.io (https://kubernetes.io/blog/2023/08/15/pkgs-k8s-io-intro
 
 WATCH_TERMINATION_SINCE = Minor(1, 27)
 """--shutdown-watch-termination-grace-period exists (compat/knowledge/data/flags.json)."""
+UNHEALTHY_EVICTION_SINCE = Minor(1, 27)
+"""A PodDisruptionBudget accepts `unhealthyPodEvictionPolicy` by default (KEP-3017). Earlier API
+servers drop the field."""
 EMULATION_FLOOR = Minor(1, 31)
 """The oldest minor version that a binary can emulate, so --emulated-version is useful from the
 next one (staging/src/k8s.io/apiserver/pkg/util/compatibility/version.go)."""

@@ -17,10 +17,11 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from pawl.model.facts.cluster import CONTROL_PLANE_POOL, ClusterState, Unread
-from pawl.model.findings import Finding
+from pawl.model.findings import Finding, Severity
 from pawl.model.planned_change import PlannedChange
 from pawl.model.settings.pace import Pace
-from pawl.model.version import Version, stays_ahead
+from pawl.model.version import Minor, Version, minor_of, stays_ahead
+from pawl.model.version_table import UNHEALTHY_EVICTION_SINCE, WIDE_NODE_SKEW_SINCE
 from pawl.moves.moves import WorkloadPlan
 from pawl.moves.obstacles import Obstacle
 from pawl.moves.planner import plan
@@ -124,6 +125,10 @@ def forecast_drains(
             unhealthy[o.workload] = tuple(s for s in behind if o.workload in behind[s])
             if o.workload.split("/")[1] not in OBSERVED_KINDS:
                 others.append(o)
+        elif o.resolution == "always-allow" and not _can_evict_unhealthy_pods(state, target):
+            remedy = "Fix the pods, or relax the PDB for the upgrade."
+            blocker = {"resolution": "", "severity": Severity.BLOCKER, "remedy": remedy}
+            others.append(msgspec.structs.replace(o, **blocker))
         elif o.code not in SAID_ELSEWHERE:
             others.append(o)
     restarts = {w.key: w.seconds for w in moving}
@@ -142,6 +147,18 @@ def forecast_drains(
         temporary_changes=tuple(sorted(_changes_for(moving))),
         unread_objects=facts.unread,
     )
+
+
+def _can_evict_unhealthy_pods(state: ClusterState, target: Target) -> bool:
+    """Return whether the API supports `unhealthyPodEvictionPolicy` when the first node is drained.
+
+    Nodes are drained after the control plane has reached the target. Kubelets with the narrow
+    version skew are the exception: they must be upgraded before the API servers reach 1.27.
+    """
+    kubelets = [minor for node in state.nodes if (minor := minor_of(node.kubelet or ""))]
+    if any(minor < WIDE_NODE_SKEW_SINCE for minor in kubelets):
+        return False
+    return Minor.parse(target.kubernetes) >= UNHEALTHY_EVICTION_SINCE
 
 
 def _zones_apart(

@@ -17,7 +17,7 @@ from pawl.model.facts import flags
 from pawl.model.facts.cluster import Installed
 from pawl.model.graceful_stop import GracefulStop
 from pawl.model.settings.load_balancer import LoadBalancerConfig
-from pawl.model.version import Minor
+from pawl.model.version import Minor, minor_of
 from pawl.model.version_table import WATCH_TERMINATION_SINCE
 
 DELAY = "--shutdown-delay-duration"
@@ -71,10 +71,12 @@ def grace_for(seconds: float) -> int:
 
 
 def complete(server: Installed, balancer: LoadBalancerConfig | None) -> GracefulStop:
-    """Return all that an API server needs, whatever it has."""
+    """Return the recommended shutdown settings, without flags that the running release rejects."""
     seconds = needed(balancer)
     grace = grace_for(seconds) if server.pod else 0
-    return GracefulStop(flags=(f"{DELAY}={seconds}s", f"{WATCHES}=2s"), grace=grace)
+    minor = minor_of(server.version)
+    watches = () if minor and minor < WATCH_TERMINATION_SINCE else (f"{WATCHES}=2s",)
+    return GracefulStop(flags=(f"{DELAY}={seconds}s", *watches), grace=grace)
 
 
 def lacking(
