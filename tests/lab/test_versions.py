@@ -30,7 +30,6 @@ class Upgrade(NamedTuple):
 
     minors: tuple[str, ...]
     etcd: tuple[str, str]
-    options: tuple[str, ...] = ()
 
     @property
     def name(self) -> str:
@@ -45,8 +44,10 @@ UPGRADES = (
     Upgrade(("1.24", "1.25"), ("3.5", "3.5")),
     Upgrade(("1.30", "1.31"), ("3.5", "3.5")),
     Upgrade(("1.31", "1.32", "1.33", "1.34"), ("3.5", "3.6")),
-    Upgrade(("1.36", "1.37"), ("3.6", "3.7"), ("--etcd", "3.7.0", "--release", "3.6=3.6.14")),
+    Upgrade(("1.36", "1.37"), ("3.6", "3.7")),
 )
+ETCD_RELEASES = ("3.5.33", "3.6.14")
+"""The plan chooses the etcd minor by default. Other lab tests also use these patch releases."""
 EXTRA_ZONE = "corp.example:53 {\n    whoami\n}\n"
 CUSTOMIZED = {
     "maxPods of the cluster": 111,
@@ -127,8 +128,10 @@ def test_upgrade_under_load_loses_no_write_and_fails_no_request(
     assert {server["version"] for server in before["api_servers"]} == {source}
     assert etcd_minors(before) == {upgrade.etcd[0]}
 
-    pinned = [f"--release={Minor.parse(release)}={release}" for release in between]
-    pawl.plan("--to", target, "--strategy", "nodes=in-place", *pinned, *upgrade.options)
+    pinned = [
+        f"--release={Minor.parse(release)}={release}" for release in (*between, *ETCD_RELEASES)
+    ]
+    pawl.plan("--to", target, "--strategy", "nodes=in-place", *pinned)
     run = PawlRun(pawl)
     assert run.finish(timeout=3600) == 0, run.said()
 

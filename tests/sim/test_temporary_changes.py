@@ -18,10 +18,14 @@ from pawl.engine.effects import Effect
 from pawl.model.errors import Refused, Unreachable
 from pawl.model.events import Aborted
 from pawl.model.facts import marks
+from pawl.model.findings import Severity
+from pawl.model.plan import Target
 from pawl.model.planned_change import PlannedChange
+from pawl.moves.forecast import forecast_drains
 from pawl.ports.kube import Pod
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.kubernetes.pods import Deployment
+from pawl.simulator.kubernetes.workloads import workload_facts
 
 WEB = "shop/Deployment/web"
 

@@ -34,7 +34,7 @@ PROMETHEUS, ALERTMANAGER, STATE = 9090, 9093, 8080
 
 KEPT = {
     "apiserver": (
-        "apiserver_(request_total|request_sli_duration_seconds_(bucket|sum|count)"
+        "apiserver_(request_total|request_sl[io]_duration_seconds_(bucket|sum|count)"
         "|request_terminations_total|flowcontrol_rejected_requests_total|current_inflight_requests"
         "|requested_deprecated_apis)|process_(cpu_seconds_total|resident_memory_bytes)"
     ),

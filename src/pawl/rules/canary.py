@@ -21,13 +21,10 @@ def canary_host(state: ClusterState, minor: Minor) -> str | None:
     An API server is the canary if no other API server and no controller has a binary of `minor` or
     later. A stopped component counts with the binary that it would start.
     """
-    components = [("kube-apiserver", server) for server in state.api_servers]
-    upgraded = [
-        (name, fact.host, version.minor_line)
-        for name, fact in (*components, *((c.component, c) for c in state.controllers))
-        if (version := version_of(name, fact, state)) and version.minor_line >= minor
-    ]
-    match upgraded:
-        case [("kube-apiserver", host, runs)] if runs == minor:
-            return host
-    return None
+    servers = [(a.host, version_of("kube-apiserver", a, state)) for a in state.api_servers]
+    upgraded = [(host, v.minor_line) for host, v in servers if v and v.minor_line >= minor]
+    controllers = (version_of(c.component, c, state) for c in state.controllers)
+    if len(upgraded) != 1 or any(v and v.minor_line >= minor for v in controllers):
+        return None
+    host, runs = upgraded[0]
+    return host if runs == minor else None

@@ -733,7 +733,7 @@ complete -c pawl -n '__fish_pawl_using_command plan' -l etcd -r -d 'etcd minor o
 complete -c pawl -n '__fish_pawl_using_command plan' -l strategy -r -d 'PART=HOW, repeatable. PART: etcd, control-plane or nodes. HOW: in-place (defaul…'
 complete -c pawl -n '__fish_pawl_using_command plan' -l only -r -d 'Only these parts: etcd, control-plane, nodes.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l pool -r -d 'Only the nodes of this pool.'
-complete -c pawl -n '__fish_pawl_using_command plan' -l single-step -d 'No emulation first: gives up the way back.'
+complete -c pawl -n '__fish_pawl_using_command plan' -l single-step -d 'Use a canary API server instead of emulation.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l allow-untested -d 'Plan a minor that the release data does not cover.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l release -r -d 'Exact release of a minor: 1.37=1.37.3.'
 complete -c pawl -n '__fish_pawl_using_command plan' -l scan -d 'Scan the API'\''s objects for what goes away.'

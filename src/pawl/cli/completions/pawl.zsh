@@ -1288,7 +1288,7 @@ _cyclopts_pawl() {
             '*--strategy[PART=HOW, repeatable. PART\: etcd, control-plane or nodes. HOW\: in-place (defaul…]:strategy' \
             '*--only[Only these parts\: etcd, control-plane, nodes.]:only' \
             '*--pool[Only the nodes of this pool.]:pool' \
-            '--single-step[No emulation first\: gives up the way back.]' \
+            '--single-step[Use a canary API server instead of emulation.]' \
             '--allow-untested[Plan a minor that the release data does not cover.]' \
             '*--release[Exact release of a minor\: 1.37=1.37.3.]:release' \
             '--scan[Scan the API'\''s objects for what goes away.]' \
