@@ -626,7 +626,7 @@ def test_how_an_api_server_stops_is_mended_at_one_go(
 def test_shutdown_remedy_names_only_flags_that_the_running_release_accepts(
     version: str, recommended: bool
 ) -> None:
-    state = part("cp-1", "kube-apiserver", flags=("--v=2",), version=version)()
+    state = edits.installed(cluster(kubernetes=version), "cp-1", "kube-apiserver", flags=("--v=2",))
     found = checks.run(Facts(state=state, target=GOAL, config=config(state)))
     (remedy,) = (f.remedy for f in found if f.code == "PAWL-C012" and "cp-1" in f.subject)
     assert ("--shutdown-watch-termination-grace-period" in remedy) is recommended
@@ -644,6 +644,7 @@ def test_plan_does_not_rely_on_a_delay_that_the_load_balancer_cannot_detect() ->
 def test_every_code_is_proven_here() -> None:
     """But for what is found out beforehand: test_in_use.py and test_accept.py."""
     assert {f"PAWL-{c}" for c, *_ in CASES} == {c for c in CODES if c[5] in "ECHNW"} - {
+        "PAWL-C029",  # only in rollback plans: tests/sim/test_canary.py
         "PAWL-E033",
         "PAWL-E034",
     }  # see tests/sim/test_default_etcd.py
