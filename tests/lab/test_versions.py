@@ -19,6 +19,7 @@ from test_kubeadm import KUBECTL, PROBES, images, kubeadm_config
 from version_results import assert_no_user_impact, record
 
 from pawl.lab.cluster import Lab
+from pawl.lab.kubeadm.releases import plan_options
 from pawl.lab.versions import resolve
 from pawl.model.version import Minor
 
@@ -26,28 +27,23 @@ pytestmark = pytest.mark.alone
 
 
 class Upgrade(NamedTuple):
-    """One plan: Kubernetes minors from source to target, and the etcd minor before and after."""
+    """One plan: the Kubernetes minors, and the etcd minors before and after (pawl's default)."""
 
-    minors: tuple[str, ...]
+    source: str
+    target: str
     etcd: tuple[str, str]
 
     @property
     def name(self) -> str:
-        return f"kubeadm-{self.minors[0]}-{self.minors[-1]}"
-
-    @property
-    def releases(self) -> list[str]:
-        return [resolve("kubernetes", minor) for minor in self.minors]
+        return f"kubeadm-{self.source}-{self.target}"
 
 
 UPGRADES = (
-    Upgrade(("1.24", "1.25"), ("3.5", "3.5")),
-    Upgrade(("1.30", "1.31"), ("3.5", "3.5")),
-    Upgrade(("1.31", "1.32", "1.33", "1.34"), ("3.5", "3.6")),
-    Upgrade(("1.36", "1.37"), ("3.6", "3.7")),
+    Upgrade("1.24", "1.25", ("3.5", "3.5")),
+    Upgrade("1.30", "1.31", ("3.5", "3.5")),
+    Upgrade("1.31", "1.34", ("3.5", "3.6")),
+    Upgrade("1.36", "1.37", ("3.6", "3.7")),
 )
-ETCD_RELEASES = ("3.5.33", "3.6.14")
-"""The plan chooses the etcd minor by default. Other lab tests also use these patch releases."""
 EXTRA_ZONE = "corp.example:53 {\n    whoami\n}\n"
 CUSTOMIZED = {
     "maxPods of the cluster": 111,
@@ -61,8 +57,10 @@ CUSTOMIZED = {
 @pytest.fixture
 def lab(upgrade: Upgrade, lab_maker: Callable[..., Lab]) -> Iterator[Lab]:
     """Create the cluster of one test, and remove it before the next test creates its own."""
-    word = "v" + upgrade.minors[0].replace(".", "")
-    made = lab_maker(word, layout="kubeadm", kubernetes=upgrade.minors[0], control_planes=3)
+    word = "v" + upgrade.source.replace(".", "")
+    made = lab_maker(
+        word, layout="kubeadm", kubernetes=upgrade.source, to=(upgrade.target,), control_planes=3
+    )
     yield made
     if made.name.endswith(f"-{word}"):  # keep a lab that PAWL_TEST_LAB names
         made.down()
@@ -120,18 +118,16 @@ def etcd_minors(state: Any) -> set[str]:
 def test_upgrade_under_load_loses_no_write_and_fails_no_request(
     upgrade: Upgrade, lab: Lab, tmp_path: Path
 ) -> None:
-    cluster, (source, *between, target) = Cluster(lab, tmp_path), upgrade.releases
+    cluster = Cluster(lab, tmp_path)
+    source, target = (resolve("kubernetes", minor) for minor in (upgrade.source, upgrade.target))
     pawl = cluster.operator(policy={"limits": {"min_api_servers": 2}}, probes=PROBES)
-    pawl.minors = (upgrade.minors[0], upgrade.minors[-1])
+    pawl.minors = (upgrade.source, upgrade.target)
     customize(cluster)
     before = pawl.whole()
     assert {server["version"] for server in before["api_servers"]} == {source}
     assert etcd_minors(before) == {upgrade.etcd[0]}
 
-    pinned = [
-        f"--release={Minor.parse(release)}={release}" for release in (*between, *ETCD_RELEASES)
-    ]
-    pawl.plan("--to", target, "--strategy", "nodes=in-place", *pinned)
+    pawl.plan(*plan_options(lab.spec), "--strategy", "nodes=in-place")
     run = PawlRun(pawl)
     assert run.finish(timeout=3600) == 0, run.said()
 
