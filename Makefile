@@ -8,7 +8,7 @@ help:
 	@echo "make test    set up all that is needed and pass the tests (root, Debian or Ubuntu)"
 	@echo "make test-faults  run the fault injection suites on real clusters"
 	@echo "make test-full    run every test, including all lab suites"
-	@echo "make fast    lint, types, layers and the tests that need neither root nor a lab"
+	@echo "make fast    lint, types, layers, ShellCheck, unit and simulator tests (no root)"
 	@echo "make pages   write anew what is made from the code: docs/commands.md, completion scripts …"
 	@echo "make golden  write anew what users read in simulated upgrades (tests/golden)"
 	@echo "make pictures  take the pictures of the page in docs/images anew"
@@ -31,7 +31,7 @@ test-faults:
 	tools/setup test tools/check faults
 
 test-full:
-	tools/setup test tools/check full
+	tools/setup full tools/check full
 
 fast:
 	tools/setup python tools/check fast

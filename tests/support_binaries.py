@@ -35,7 +35,7 @@ def binaries(component: str, version: str, into: Path) -> Path:
 
     try:
         if not asyncio.run(held()):
-            pytest.skip(f"{component} {version} is not in the artefact cache")
+            pytest.skip(f"{component} {version} is not cached; see `tools/artefacts`")
         asyncio.run(fetch())
     except PawlError as error:
         pytest.skip(str(error))

@@ -16,6 +16,7 @@ import yaml
 from support_binaries import binaries
 from support_pki import Authority
 from support_ports import free_ports
+from support_versions import OLD
 
 
 class Api:
@@ -33,7 +34,7 @@ class Api:
 def api_server(d: Path) -> Iterator[Api]:
     """An etcd and an API server with their files in a directory, until the end of the block."""
     etcd = binaries("etcd", "3.5.33", d / "bin") / "etcd"
-    server = binaries("kube-apiserver", "1.36.0", d / "bin") / "kube-apiserver"
+    server = binaries("kube-apiserver", OLD, d / "bin") / "kube-apiserver"
     authority = Authority(d)
     crt, key = authority.issue("kube-apiserver")
     admin_crt, admin_key = authority.issue("admin", organization="system:masters")

@@ -36,7 +36,7 @@ def value_for(flag: str) -> str:
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     at = tmp_path_factory.mktemp("etcd")
-    return {v: binaries("etcd", v, at / v) / "etcd" for v in (BEFORE, BOTH, AFTER)}
+    return {v: binaries("etcd", v, at / v) / "etcd" for v in (BEFORE, BOTH)}
 
 
 @pytest.fixture(scope="module")
@@ -63,9 +63,11 @@ def test_each_dropped_flag_has_the_successor_that_etcd_names(dropped: dict[str, 
         )
 
 
+@pytest.mark.full
 def test_each_release_takes_what_it_is_given(
-    programs: dict[str, Path], dropped: dict[str, str]
+    programs: dict[str, Path], dropped: dict[str, str], tmp_path: Path
 ) -> None:
+    programs = programs | {AFTER: binaries("etcd", AFTER, tmp_path) / "etcd"}
     old = tuple(f"{flag}={value_for(flag)}" for flag in dropped)
     assert refused(programs[AFTER], old)
     new = etcd_flags.taken_by(AFTER, old)

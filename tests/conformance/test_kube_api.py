@@ -33,6 +33,7 @@ from pawl.ports.kube import Pod
 from pawl.ports.lease import LEASES, LeaseRecord
 from pawl.ports.watch import Change, Gone, Put, WatchLost
 from support_binaries import binaries
+from support_versions import OLD, OLD_MINOR
 
 pytestmark = pytest.mark.anyio
 
@@ -94,8 +95,8 @@ async def test_one_api_server_at_its_own_address(client: KubeClient, api: Api) -
     host = HostConfig(name="cp-1", address="127.0.0.1", roles=("control-plane",))
     server, unread = await read_api_server(client, host, api.port, load=True)
     assert unread == ()
-    assert (server.version, server.emulation_version) == ("1.36.0", "1.36")
-    assert server.min_compatibility_version == "1.35"
+    assert (server.version, server.emulation_version) == (OLD, OLD_MINOR)
+    assert server.min_compatibility_version == f"1.{int(OLD_MINOR[2:]) - 1}"
     assert server.ready
     assert {"etcd", "ping"} <= {c.name for c in server.checks}
     assert server.inflight is not None
@@ -526,7 +527,7 @@ def test_a_fleet_s_workers_and_page_are_taken_by_a_strict_namespace(
     api: Api, tmp_path: Path
 ) -> None:
     """As deploy/fleet says it, each field by its right name."""
-    kubectl = binaries("kubectl", "1.36.0", tmp_path) / "kubectl"
+    kubectl = binaries("kubectl", OLD, tmp_path) / "kubectl"
     fleet = Path(__file__).parents[2] / "deploy/fleet"
 
     def said(*words: object) -> str:

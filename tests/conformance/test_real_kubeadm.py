@@ -16,6 +16,7 @@ from pawl.model.version import Minor
 from pawl.model.version_table import KUBEADM_COREDNS
 from pawl.rules.kubeadm_manifests import by_hand
 from support_binaries import binaries
+from support_versions import NEW, OLD
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="kubeadm --rootfs needs root")
 COMPONENTS = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd")
@@ -45,7 +46,7 @@ OTHERS = {
 }
 
 
-@pytest.mark.parametrize("version", ["1.36.0", "1.37.0"])
+@pytest.mark.parametrize("version", [OLD, NEW])
 @pytest.mark.parametrize("settings", [PLAIN, OTHERS])
 def test_flags_of_kubeadm_are_told_from_a_persons(
     version: str, settings: dict[str, object], tmp_path: Path
@@ -71,7 +72,7 @@ def test_flags_of_kubeadm_are_told_from_a_persons(
         assert by_hand(component, changed, config) == ("--v",)
 
 
-@pytest.mark.parametrize(("api", "version"), [("v1beta3", "1.36.0"), ("v1beta4", "1.37.0")])
+@pytest.mark.parametrize(("api", "version"), [("v1beta3", OLD), ("v1beta4", NEW)])
 def test_images_are_listed_with_the_edited_cluster_configuration(
     api: str, version: str, tmp_path: Path
 ) -> None:

@@ -25,6 +25,7 @@ from pawl.lab.spec import LabSpec
 from pawl.lab.store import default_root
 from pawl.lab.versions import resolve
 from pawl.model.errors import Refused
+from support_versions import OLD
 
 LabMaker = Callable[..., Lab]
 SHARED = {
@@ -146,7 +147,7 @@ def wanted(name: str, kubernetes: str = "1.36", etcd: str = "3.5", **fields: obj
 @pytest.fixture(scope="session")
 def etcd_cluster(lab_maker: LabMaker, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
     """Three etcd members, for tests that roll them forth and back and leave all of them healthy."""
-    lab = lab_maker("etcd", control_planes=1, etcd_members=3, workers=0)
+    lab = lab_maker("etcd", kubernetes=OLD, control_planes=1, etcd_members=3, workers=0)
     return Cluster(lab, tmp_path_factory.mktemp("etcd"))
 
 

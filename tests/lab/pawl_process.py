@@ -32,6 +32,7 @@ from pawl import open_session, status
 from pawl.cli.main import main
 from pawl.model.facts.cluster import ClusterState
 from pawl.report.measured import Measured
+from support_versions import NEWEST, OLD_MINOR
 
 Event = dict[str, Any]
 HELD = Path(__file__).with_name("held_run.py")
@@ -66,7 +67,7 @@ class Pawl:
         self._here = () if apart or environment else HERE
         journals.CONFIGS.add(config)
         self.environment = {**os.environ, "PYTHONUNBUFFERED": "1", **environment}
-        self.minors = ("1.36", "1.37")
+        self.minors = (OLD_MINOR, NEWEST[1].rpartition(".")[0])
         """The minor versions between which `plan` acknowledges release notes."""
         self.digest = ""
         self.steps: list[dict[str, Any]] = []

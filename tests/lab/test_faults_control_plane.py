@@ -18,17 +18,17 @@ from pawl_process import SETTLES, PawlRun
 from pawl.lab import workloads
 from pawl.lab.cluster import Lab
 from pawl.lab.probe import Prober, wait
+from support_versions import NEW, NEW_MINOR, OLD, OLD_MINOR
 
-OLD, NEW = "1.36.0", "1.37.0"
-BROKEN = "1.36.9"
-"""A release that nobody has made: its programs are scripts."""
+BROKEN, UNUSED = f"{OLD_MINOR}.9", f"{OLD_MINOR}.8"
+"""Patch releases whose binaries the tests replace with scripts."""
 BUDGET = workloads._PLACES["PodDisruptionBudget"].format(namespace="pawl-lab", name="web")
 WEB = "/api/v1/namespaces/pawl-lab/pods?labelSelector=app%3Dweb"
 
 
 @pytest.fixture(scope="module")
 def cluster(lab_maker: Callable[..., Lab], tmp_path_factory: pytest.TempPathFactory) -> Cluster:
-    lab = lab_maker("control", control_planes=2, etcd_members=1, workers=2)
+    lab = lab_maker("control", kubernetes=OLD, control_planes=2, etcd_members=1, workers=2)
     return Cluster(lab, tmp_path_factory.mktemp("control"))
 
 
@@ -68,7 +68,7 @@ def versions(cluster: Cluster) -> dict[str, set[str]]:
     }
 
 
-BEFORE = {"api": {OLD}, "acts as": {"1.36"}, "controllers": {OLD}, "balancer": {"ready"}}
+BEFORE = {"api": {OLD}, "acts as": {OLD_MINOR}, "controllers": {OLD}, "balancer": {"ready"}}
 
 
 def within(**seconds: int) -> dict[str, Any]:
@@ -137,7 +137,7 @@ def written(api: Callable[..., Any]) -> dict[str, dict[str, Any]]:
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {"name": "meanwhile", "namespace": "pawl-lab"},
-            "data": {"written": "by 1.37.0 as 1.36"},
+            "data": {"written": f"by {NEW} as {OLD_MINOR}"},
         },
         "/api/v1/namespaces/pawl-lab/secrets/meanwhile": {
             "apiVersion": "v1",
@@ -207,7 +207,7 @@ def test_the_two_step_control_plane_goes_back_with_all_that_was_written(
     api("PATCH", "/api/v1/namespaces/pawl-lab/configmaps/meanwhile", {
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "meanwhile", "namespace": "pawl-lab"},
-        "data": {"written": "by 1.36.0 again"},
+        "data": {"written": f"by {OLD} again"},
     })  # fmt: skip
 
 
@@ -248,9 +248,9 @@ def test_a_budget_that_never_allows_gives_the_cordon_back(
     stiff = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}, "type": "RollingUpdate"}
     api("PATCH", workloads.place(web), {**web, "spec": {**web["spec"], "strategy": stiff}})
     pawl = cluster.counterfeited(
-        "1.36.8", "kubelet", "kube-proxy", when_run="exit 1", policy=within(eviction=40)
+        UNUSED, "kubelet", "kube-proxy", when_run="exit 1", policy=within(eviction=40)
     )
-    pawl.plan("--to", "1.36.8", "--only", "nodes")
+    pawl.plan("--to", UNUSED, "--only", "nodes")
     budget = workloads._budget("web")
     run = PawlRun(pawl, hold=["after cordon"])
     node = run.until_held()["target"]
@@ -309,7 +309,7 @@ def test_a_control_plane_is_replaced_machine_by_machine(
     assert run.finish() == 0, run.said()
     assert versions(cluster) == {
         "api": {NEW},
-        "acts as": {"1.37"},
+        "acts as": {NEW_MINOR},
         "controllers": {NEW},
         "balancer": {"ready"},
     }

@@ -4,7 +4,7 @@ An object that lint would fix is sent in its old apiVersion and in the new one t
 both, and each is read back in the new one: the two must be equal. The objects are those of
 fixtures/accepted_objects.yaml, with one field after the other left out, empty, zero or set.
 
-Old releases are conda-forge's builds, which `tools/setup test` installs where there is micromamba.
+Old releases are conda-forge's builds, which `tools/setup full` installs where there is micromamba.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ def served(release: str, at: Path) -> Iterator[httpx2.Client]:
     if release in ("1.36.0", "1.37.0"):
         program = binaries("kube-apiserver", release, at / "bin") / "kube-apiserver"
     elif not program.exists():
-        pytest.skip(f"no kube-apiserver {release}: `tools/setup test` needs micromamba for it")
+        pytest.skip(f"no kube-apiserver {release}: `tools/setup full` needs micromamba for it")
     etcd = binaries("etcd", "3.5.33", at / "bin") / "etcd"
     with api_server(program, etcd, at, *SERVERS[release]) as client:
         yield client

@@ -253,21 +253,10 @@ def a_member_is_down(event: Event) -> bool:
     )
 
 
-def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
-    kubeadm_lab: Lab, tmp_path: Path
-) -> None:
-    """It takes up the API servers as the test before has left them. Then the workers and the
-    add-ons go back, and forward again on new machines. Two hosts have no crictl."""
-    two_left = {"limits": {"min_api_servers": 2}}
-    cluster = Cluster(kubeadm_lab, tmp_path)
-    pawl = cluster.operator(policy=two_left, probes=PROBES)
-    config = kubeadm_config(cluster)
-    del config["apiServer"]["extraArgs"]  # as if pawl had set the shutdown flags
-    set_kubeadm_config(cluster, config)
-    for host in ("cp-2", "worker-1"):
-        cluster.ssh(host, "mv $(command -v crictl) /root/crictl")
+def assert_killed_upgrade_resumes(cluster: Cluster, pawl: Pawl, target: str) -> None:
+    """Upgrade to `target`, kill pawl while an etcd member is down, resume, and check the result."""
     before = pawl.whole()
-    pawl.plan("--to", "1.37.0", "--etcd", "3.6.14", "--strategy", "nodes=in-place")
+    pawl.plan("--to", target, "--etcd", "3.6.14", "--strategy", "nodes=in-place")
     killed = PawlRun(pawl)
     assert killed.kill_at(a_member_is_down), killed.said()
     run = PawlRun(pawl)
@@ -278,9 +267,9 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
     assert {m["host"]: m["member_id"] for m in after["members"]} == ids
     assert {m["version"] for m in after["members"]} == {"3.6.14"}
     servers = {(a["version"], a["emulation_version"]) for a in after["api_servers"]}
-    assert servers == {("1.37.0", "1.37")}
-    assert {c["version"] for c in after["controllers"]} == {"1.37.0"}
-    assert {n["kubelet"] for n in after["nodes"]} == {"1.37.0"}
+    assert servers == {(target, target.rpartition(".")[0])}
+    assert {c["version"] for c in after["controllers"]} == {target}
+    assert {n["kubelet"] for n in after["nodes"]} == {target}
     assert not any(n["unschedulable"] for n in after["nodes"])
     assert {b["admin"] for b in after["balancer"]} == {"ready"}
     for host in ("cp-1", "cp-2", "cp-3"):
@@ -299,6 +288,22 @@ def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
     assert measured.watch is not None
     assert (measured.etcd.lost, measured.watch.missed) == (0, 0)
     assert failed_requests(measured, cluster.balancer_outages()) == []
+
+
+def test_a_whole_upgrade_that_is_killed_midway_loses_nothing(
+    kubeadm_lab: Lab, tmp_path: Path
+) -> None:
+    """It takes up the API servers as the test before has left them. Then the workers and the
+    add-ons go back, and forward again on new machines. Two hosts have no crictl."""
+    two_left = {"limits": {"min_api_servers": 2}}
+    cluster = Cluster(kubeadm_lab, tmp_path)
+    pawl = cluster.operator(policy=two_left, probes=PROBES)
+    config = kubeadm_config(cluster)
+    del config["apiServer"]["extraArgs"]  # as if pawl had set the shutdown flags
+    set_kubeadm_config(cluster, config)
+    for host in ("cp-2", "worker-1"):
+        cluster.ssh(host, "mv $(command -v crictl) /root/crictl")
+    assert_killed_upgrade_resumes(cluster, pawl, "1.37.0")
 
     add_ons = "k8s-app in (kube-proxy, kube-dns)"
     assert images(cluster, "kube-system", add_ons) == {"kube-proxy:v1.37.0", "coredns:v1.14.6"}

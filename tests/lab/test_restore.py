@@ -7,7 +7,8 @@ from pathlib import Path
 
 from faulty import Cluster, eventually
 
-OLD, NEW = "1.36.0", "1.37.0"
+from support_versions import NEW, NEW_MINOR, OLD, OLD_MINOR
+
 KEY = "restored-or-not"
 
 
@@ -26,13 +27,13 @@ def test_after_the_finish_the_snapshot_leads_back(etcd_cluster: Cluster, tmp_pat
     assert {s["exit"]["name"] for s in pawl.steps if "/finish/" in s["id"]} == {"snapshot"}
     pawl.run()
     run = pawl.json("runs")[0]["run"]
-    assert api_server(cluster) == (NEW, "1.37")
+    assert api_server(cluster) == (NEW, NEW_MINOR)
     cluster.etcdctl("etcd-1", "put", KEY, "after")
 
     for what in ("controllers go back", "the old binaries are staged"):
         said = pawl("rollback", run, "--yes", "--no-probe")
         assert "done: " in said, (what, said)
-        assert api_server(cluster) == (NEW, "1.37")
+        assert api_server(cluster) == (NEW, NEW_MINOR)
     refused = pawl.ended("rollback", run, "--yes", "--no-probe")
     assert refused.returncode == 2, refused
     assert f" {run} --to-step {backup} > restore.sh" in refused.stderr
@@ -42,7 +43,7 @@ def test_after_the_finish_the_snapshot_leads_back(etcd_cluster: Cluster, tmp_pat
     for _ in range(2):  # run again, it finds its work done
         done = subprocess.run(["sh", script], capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"{script.read_text()}\n{done.stdout}{done.stderr}"
-        eventually("the old API server serves", lambda: api_server(cluster) == (OLD, "1.36"))
+        eventually("the old API server serves", lambda: api_server(cluster) == (OLD, OLD_MINOR))
         assert cluster.etcdctl("etcd-2", "get", KEY, "--print-value-only") == "before"
     assert "verified at revision" in done.stdout
 
@@ -51,7 +52,7 @@ def test_after_the_finish_the_snapshot_leads_back(etcd_cluster: Cluster, tmp_pat
     restored = pawl.json("etcd", "restore", saved["path"], "--yes")
     assert (len(restored["revisions"]), restored["warnings"]) == (3, [])
     assert cluster.etcdctl("etcd-3", "get", KEY, "--print-value-only") == "before"
-    eventually("the API server serves again", lambda: api_server(cluster) == (OLD, "1.36"))
+    eventually("the API server serves again", lambda: api_server(cluster) == (OLD, OLD_MINOR))
     assert len(cluster.members()) == 3
     again = cluster.operator()
     again.plan("--to", NEW, "--only", "control-plane", approve=())

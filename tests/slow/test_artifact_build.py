@@ -16,7 +16,7 @@ from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import ArtifactsConfig
 from pawl.ports.artifacts import Artifact, ArtifactProgress
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.full]
 
 
 def test_etcd_is_built_from_modules_and_runs(tmp_path: Path) -> None:

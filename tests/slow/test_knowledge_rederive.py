@@ -22,6 +22,8 @@ from tools.knowledge.__main__ import built  # noqa: E402
 
 NEWEST = (sources.LAST_MINOR - 1, sources.LAST_MINOR)
 
+pytestmark = pytest.mark.full
+
 
 @pytest.mark.parametrize("minor", NEWEST)
 def test_a_minor_derives_to_the_same_bytes(minor: int) -> None:

@@ -1,0 +1,25 @@
+"""The real upgrade in `make test`: a kubeadm cluster under load, with pawl killed midway."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from faulty import Cluster
+from test_kubeadm import PROBES, assert_killed_upgrade_resumes, images
+
+from pawl.lab.cluster import Lab
+from support_versions import NEW, OLD
+
+pytestmark = pytest.mark.alone
+
+
+def test_killed_upgrade_resumes_without_losing_writes_or_requests(
+    lab_maker: Callable[..., Lab], tmp_path: Path
+) -> None:
+    lab = lab_maker("resume", layout="kubeadm", kubernetes=OLD, etcd_to=("3.6",), control_planes=3)
+    cluster = Cluster(lab, tmp_path)
+    pawl = cluster.operator(policy={"limits": {"min_api_servers": 2}}, probes=PROBES)
+    assert_killed_upgrade_resumes(cluster, pawl, NEW)
+    assert images(cluster, "kube-system", "k8s-app=kube-proxy") == {f"kube-proxy:v{NEW}"}
