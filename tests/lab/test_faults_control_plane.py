@@ -258,9 +258,9 @@ def test_a_budget_that_never_allows_gives_the_cordon_back(
     try:
         run.go()
         assert run.finish() == 1, run.said()
-        assert f"{node} was not empty after 40 s" in run.why(), run.why()
+        assert f"drain of {node} timed out after 40 s" in run.why(), run.why()
         assert "budget web needs" in run.why()
-        assert "Make room for them or relax the budget, then: pawl resume." in run.why()
+        assert "relax their PodDisruptionBudget, then run `pawl resume`." in run.why()
         nodes = cluster.whole()["nodes"]
         assert not [n["name"] for n in nodes if n["unschedulable"] or n["cordoned_by"]]
         assert {n["kubelet"] for n in nodes} == {OLD}
@@ -270,7 +270,7 @@ def test_a_budget_that_never_allows_gives_the_cordon_back(
             lambda d: d.returncode == 2 and never in d.stdout,
             *("plan", "--to", NEW, "--only", "nodes", "-o", "json"),
         )
-        assert "it asks for 3 of 3 pods" in refused.stdout
+        assert "it requires 3 of 3 pods" in refused.stdout
     finally:
         api("PATCH", BUDGET, budget)
         api("PATCH", workloads.place(web), web)

@@ -91,7 +91,7 @@ async def test_one_that_is_broken_everywhere_is_told_and_not_waited_for() -> Non
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
     assert all("DaemonSet kube-system/cni: pod" in n for n in notes(cluster))
-    assert "0 of 3 elsewhere are" in notes(cluster)[0]
+    assert "0 of 3 pods on other nodes are Ready" in notes(cluster)[0]
     told = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
     assert not [w for w in told if "DaemonSet" in w]
 
@@ -104,7 +104,7 @@ async def test_one_that_is_broken_somewhere_is_waited_for_and_then_told() -> Non
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
     first = next(n for n in notes(cluster) if "DaemonSet" in n)
-    assert "2 of 3 elsewhere are" in first
+    assert "2 of 3 pods on other nodes are Ready" in first
     told = [e for e in cluster.journal.entries if isinstance(e, Waiting) and "DaemonSet" in e.why]
     assert told
 

@@ -162,7 +162,7 @@ async def test_a_run_goes_by_the_pace_of_its_plan() -> None:
         ended = await drive(cluster, plan)
         assert ended.outcome == "done", ended.why
         assert {e.cap for e in drain_times(cluster.journal.entries)} == {cap}
-        assert any("waits until it has been Ready for 10 s" in w for w in told(cluster)) is settles
+        assert any("to stay Ready for 10 s" in w for w in told(cluster)) is settles
         assert not any("99 s" in w for w in told(cluster))
 
 
@@ -213,7 +213,7 @@ async def test_a_successor_that_finds_no_place_is_named_and_the_pod_is_given_bac
     cluster.world.on("after", "stage", "worker-1/kubelet 1.37.0", full)
     ended = await drive(cluster, plan)
     assert ended.outcome == "paused"
-    assert "until its successor is Ready" in ended.why or "waits until it is Ready" in ended.why
+    assert "waiting for its replacement" in ended.why or "to be Ready before moving" in ended.why
     assert not [p for p in cluster.world.pods.pods.values() if p.released]
     assert not [n for n in cluster.state().nodes if n.unschedulable]
 

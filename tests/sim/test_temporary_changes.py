@@ -107,7 +107,7 @@ async def test_an_autoscaler_at_its_end_is_a_persons_matter() -> None:
     with pytest.raises(Refused) as refused:
         nodes_planned(cluster, nodes_only(cluster))
     (reason,) = [r for r in refused.value.reasons if r.startswith("PAWL-W001")]
-    assert "asks for 3 of 3 pods" in reason
+    assert "requires 3 of 3 pods" in reason
     for way in ("Set maxUnavailable: 1", "run more replicas", "delete it"):
         assert way in reason
     cluster = with_one(stiff=True, most=4)
@@ -200,9 +200,9 @@ def forgets(what: str, cluster: SimCluster) -> None:
 @pytest.mark.parametrize(
     ("way", "what", "verb", "fix"),
     [
-        ("scale", "scale", "scale", "as many replicas as it should"),
-        ("restart", "restart", "restart", "its rolling update ends"),
-        ("sick", "always-allow", "allow-unhealthy", "set its unhealthyPodEvictionPolicy"),
+        ("scale", "scale", "scale", "restore its replica count"),
+        ("restart", "restart", "restart", "its rolling update completes"),
+        ("sick", "always-allow", "allow-unhealthy", "restore its unhealthyPodEvictionPolicy"),
     ],
 )
 @virtual
@@ -216,9 +216,10 @@ async def test_a_mark_that_vanished_is_no_zero_but_a_persons_matter(
     cluster.world.on("after", verb, "web", lambda world: forgets(what, cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
-    assert f"pawl's mark (pawl.dev/temporary-change: {what}) on shop/" in ended.why
+    assert "cannot revert its temporary change to shop/" in ended.why
+    assert f"marker (pawl.dev/temporary-change: {what})" in ended.why
     assert fix in ended.why
-    assert "then: pawl resume." in ended.why
+    assert "then run `pawl resume`." in ended.why
     assert (done(cluster, verb), done(cluster, "choose"), done(cluster, "evict")) == (1, 0, 0)
 
 
@@ -231,7 +232,8 @@ async def test_a_mark_that_vanishes_later_does_not_add_replica_after_replica() -
     )
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
-    assert "pawl's mark (pawl.dev/temporary-change: scale) on shop/Deployment/web" in ended.why
+    assert "cannot revert its temporary change to shop/Deployment/web" in ended.why
+    assert "marker (pawl.dev/temporary-change: scale)" in ended.why
     assert (done(cluster, "scale"), cluster.world.pods.deployments[0].replicas) == (1, 4)
     assert not [p for p in cluster.world.pods.pods.values() if p.victim]
 
@@ -246,7 +248,7 @@ async def test_what_cannot_be_given_back_pauses_the_run() -> None:
         cluster.world.on("after", "evict", what, lambda world: forgets("always-allow", cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "paused"
-    assert "set its unhealthyPodEvictionPolicy to what it should be" in ended.why
+    assert "restore its unhealthyPodEvictionPolicy" in ended.why
 
 
 @pytest.mark.parametrize("way", ["scale", "restart", "two budgets"])
@@ -334,5 +336,5 @@ async def test_an_abort_gives_back_what_was_loosened(way: str, effect: str) -> N
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="changed our minds.", by="test"))
     ended = await drive(cluster, plan, holder="aborting")
     assert ended.outcome == "aborted"
-    assert "as it was before" in ended.why
+    assert "was reverted" in ended.why
     clean(cluster)

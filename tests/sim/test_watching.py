@@ -62,7 +62,7 @@ async def test_a_workload_that_loses_a_pod_beside_its_surge_pauses_the_run() -> 
     first_release(cluster, lose)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
-    assert "are Ready while it surges: one was lost beside the move" in ended.why
+    assert "are Ready during its surge: a pod that pawl was not moving" in ended.why
     assert paused_at(cluster) - at[0] < 0.5
     assert not [n for n in cluster.state().nodes if n.unschedulable]
 
@@ -99,7 +99,7 @@ async def test_a_pod_that_lands_on_a_closed_node_pauses_the_run() -> None:
     first_release(cluster, lands)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
-    assert "Pod shop/stray landed on worker-" in ended.why
+    assert "Pod shop/stray was scheduled on cordoned node worker-" in ended.why
     assert "would have to move twice" in ended.why
     assert paused_at(cluster) - at[0] < APART + 0.5
 
@@ -159,7 +159,7 @@ async def test_a_pod_that_lands_on_a_node_which_has_just_opened_is_no_breach() -
 
     first_release(cluster, lands)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
-    assert "landed on" not in ended.why
+    assert "was scheduled on cordoned" not in ended.why
 
 
 @pytest.mark.parametrize("back", [True, False])
@@ -186,7 +186,7 @@ async def test_while_a_node_is_lost_beside_the_move_no_pod_moves(back: bool) -> 
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
         return
     assert ended.outcome == "paused"
-    assert "Node worker-3 was Ready and is not any more. Look at it." in ended.why
+    assert "Node worker-3 is no longer Ready. Check the node" in ended.why
     patience = cluster.config.policy.recovery_timeout
     assert paused_at(cluster) - at[0] == pytest.approx(patience, abs=0.5)
 
@@ -263,7 +263,7 @@ async def test_a_job_whose_pod_does_not_run_is_not_waited_for_without_end() -> N
     )  # fmt: skip
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
-    assert "pod shop/backup-1 is a Job's and has not started: delete it if it cannot" in ended.why
+    assert "pod shop/backup-1 belongs to a Job and has not started; delete the pod" in ended.why
 
 
 def replaced(cluster: SimCluster) -> Target:
@@ -286,7 +286,7 @@ async def test_a_successor_without_a_place_for_so_long_pauses_the_run(seconds: f
     ended = await drive(cluster, planned(cluster, replaced(cluster)))
     assert ended.outcome == "paused"
     assert "has no node: 0/4 nodes are available" in ended.why
-    assert f"For {seconds:.0f} s now. Make room." in ended.why
+    assert f"unschedulable for {seconds:.0f} s. Add capacity" in ended.why
     assert seconds <= paused_at(cluster) - at[0] < seconds + 30.0
 
 
@@ -309,7 +309,7 @@ async def test_the_last_successors_have_their_own_time(seconds: float) -> None:
     paced(cluster, Pace(last_ready_timeout=seconds), eviction=10.0)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
-    assert f"is not Ready elsewhere after {seconds:.0f} s" in ended.why
+    assert f"replacement pods are not Ready after {seconds:.0f} s" in ended.why
 
 
 @virtual
@@ -372,8 +372,8 @@ async def test_room_that_somebody_takes_pauses_the_run_within_an_event() -> None
         ended = await drive(cluster, planned(cluster, replaced(cluster)))
         assert ended.outcome == outcome, ended.why
         if outcome == "paused":
-            assert "0m CPU left in all" in ended.why
-            assert "Make room or add a node, then: pawl resume." in ended.why
+            assert "0m CPU free in total" in ended.why
+            assert "Free up capacity or add a node, then run `pawl resume`." in ended.why
             assert paused_at(cluster) - at[0] < APART + 0.5
 
 
@@ -469,8 +469,8 @@ async def test_a_stubborn_node_stays_behind_and_the_rest_goes_on(way: str) -> No
     ended = await drive(cluster, nodes_planned(cluster, target))
     assert ended.outcome == "done", ended.why
     assert "1 node stays behind, closed and old." in ended.why
-    assert "worker-2 was not empty after" in ended.why
-    assert "is terminating, in 30 s at most" in ended.why
+    assert "drain of worker-2 timed out after" in ended.why
+    assert "is terminating (grace period 30 s)" in ended.why
     (left,) = [e for e in cluster.journal.events(RUN) if isinstance(e, Quarantined)]
     assert left.node == "worker-2"
     nodes = {n.name: n for n in cluster.state().nodes}
@@ -489,7 +489,7 @@ async def test_without_leave_for_it_a_stubborn_node_pauses_the_run() -> None:
     plan = nodes_planned(cluster, nodes_only(cluster))
     ended = await drive(cluster, plan)
     assert ended.outcome == "paused"
-    assert "worker-2 was not empty after 60 s" in ended.why
+    assert "drain of worker-2 timed out after 60 s" in ended.why
     assert not [n for n in cluster.state().nodes if n.unschedulable]
     cluster.world.pods.frozen.clear()
     for pod in cluster.world.pods.pods.values():
@@ -506,7 +506,7 @@ async def test_a_second_stubborn_node_is_one_too_many() -> None:
     stubborn(cluster, "worker-2")
     ended = await drive(cluster, nodes_planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
-    assert "was not empty after" in ended.why
+    assert "timed out after" in ended.why
 
 
 @virtual

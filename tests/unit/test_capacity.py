@@ -38,14 +38,15 @@ def test_what_still_has_to_move_must_fit() -> None:
     assert not room(OLD, node("new"), pod("a", "old"), pod("b", "new")).shortage({"old"})
     told = room(OLD, node("new"), pod("a", "old"), pod("b", "new", 700)).shortage({"old"})
     assert told == (
-        "1 open node has 300m CPU left in all, and what still has to leave old asks for 400m CPU."
+        "Not enough capacity: 1 schedulable node has 300m CPU free in total, but the pods that "
+        "still have to leave old request 400m CPU."
     )
 
 
 def test_pods_are_counted_by_places_too() -> None:
     crowd = [pod(f"p{i}", "new", 0) for i in range(10)]
     told = room(OLD, node("new"), pod("a", "old"), *crowd).shortage({"old"})
-    assert "has 0 places for pods left" in told
+    assert "has 0 pod slots free" in told
 
 
 def test_a_successor_counts_once() -> None:
@@ -56,7 +57,7 @@ def test_a_successor_counts_once() -> None:
         waits = room(OLD, node("new", 400), pod("a", "old", **gone), pod("b", ""))
         assert not waits.shortage({"old"})
         lost = room(OLD, node("new", 300), pod("a", "old", **gone), pod("b", ""))
-        assert "asks for 400m CPU" in lost.shortage({"old"})
+        assert "request 400m CPU" in lost.shortage({"old"})
 
 
 def test_pods_of_others_that_wait_for_a_node_are_no_matter_of_the_move() -> None:

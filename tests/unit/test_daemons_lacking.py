@@ -32,7 +32,9 @@ def test_only_what_belongs_on_the_node_is_missed() -> None:
     web = Controller(kind="Deployment", namespace="ns", name="web")
     (lack,) = lacking(facts(cni, gpu, later, web, pods=[]), "new")
     assert lack == Lack(daemon="ns/cni", node="new")
-    assert str(lack) == "DaemonSet ns/cni: new has no pod of it yet; 0 of 0 elsewhere are"
+    assert str(lack) == (
+        "DaemonSet ns/cni: it has no pod on new yet; 0 of 0 pods on other nodes are Ready"
+    )
     assert (lack.everywhere, lack.only_here) == (False, False)
     assert lacking(facts(cni, pods=[pod(cni, "new")]), "new") == ()
     assert lacking(facts(cni, pods=[]), "gone") == ()

@@ -105,12 +105,12 @@ ALL = {"min_available": "3"}
 @pytest.mark.parametrize(
     ("given", "severity", "says", "temporary_changes"),
     [
-        (facts(ALL), "warning", "a new pod is Ready before the old one goes", ()),
-        (facts({"max_unavailable": "0"}), "warning", "a new pod is Ready before", ()),
+        (facts(ALL), "warning", "a replacement pod is Ready before the old pod is evicted", ()),
+        (facts({"max_unavailable": "0"}), "warning", "a replacement pod is Ready before", ()),
         (
             facts(ALL, max_surge="0"),
             "warning",
-            "one replica more for the time of the move",
+            "adds one replica during the drain",
             (PlannedChange(what="scale", workload=KEY),),
         ),
         (facts({"max_unavailable": "0"}, max_surge="0"), "blocker", "Set maxUnavailable: 1", ()),
@@ -203,7 +203,7 @@ def test_volumes_in_a_zone_want_a_pool_for_each(zones: str) -> None:
         volumes=(Volume(name="pv-1", node_terms=(NodeTerm(expressions=(there,)),)),),
     )
     told = found(forecast_drains(given, s, REPLACED, patience=900.0), s, REPLACED)
-    assert ("a pool for each zone" in told.get("PAWL-W104", "")) is (zones == "abc")
+    assert ("one pool per zone" in told.get("PAWL-W104", "")) is (zones == "abc")
     assert "PAWL-W104" not in found(forecast_drains(given, s, UP, patience=900.0), s)
 
 

@@ -19,10 +19,10 @@ def test_no_more_than_the_cap_and_no_more_of_one_workload_than_it_says() -> None
     throttle = Throttle(2, PACE)
     assert throttle.why_not("a", 1, {}) == ""
     throttle.begin("1", start("a"))
-    assert "1 of a are on the way" in throttle.why_not("a", 1, {})
+    assert "a has reached its limit of concurrent moves (1)" in throttle.why_not("a", 1, {})
     assert throttle.why_not("b", 1, {}) == ""
     throttle.begin("2", start("b"))
-    assert throttle.why_not("c", 9, {}) == "2 pods are on the way"
+    assert throttle.why_not("c", 9, {}) == "2 pods are already starting"
     throttle.finish("1", 1.0)
     assert throttle.why_not("c", 9, {}) == ""
     assert throttle.peak == 2
@@ -34,7 +34,9 @@ def test_a_provider_gets_so_many_new_clients_at_once_and_none_while_it_is_unwell
     for key in "12":
         assert throttle.why_not("a", 9, needs) == ""
         throttle.begin(key, start("a", needs=tuple(needs)))
-    assert throttle.why_not("b", 9, needs) == "as many clients of redis as may be at once (2)"
+    assert (
+        throttle.why_not("b", 9, needs) == "the limit on concurrent clients of redis is reached (2)"
+    )
     assert throttle.why_not("b", 9, {"clients of postgres": 1}) == ""
     throttle.finish("1", 1.0)
     assert throttle.why_not("b", 9, needs, "redis-0 is not Ready") == "redis-0 is not Ready"

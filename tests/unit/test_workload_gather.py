@@ -33,8 +33,8 @@ def test_an_object_that_the_api_would_refuse_is_named_and_the_others_count() -> 
     assert sorted(f"{u.source}: {u.why}" for u in facts.unread) == [
         "Deployment default/a: '${CPU}' is not a Kubernetes quantity",
         "Deployment default/b: '512mb' is not a Kubernetes quantity",
-        "Deployment default/c: '-1Gi' is less than nothing of memory",
-        "Deployment default/e: -1 is no number of pods: from 0 to 2147483647",
+        "Deployment default/c: '-1Gi' is a negative amount of memory",
+        "Deployment default/e: the replica count -1 is not between 0 and 2147483647",
         "Deployment default/f: '25 %' is neither a number of pods nor a percentage",
         "PodDisruptionBudget default/g: '${MIN}' is neither a number of pods nor a percentage",
         "PodDisruptionBudget default/h: '²' is neither a number of pods nor a percentage",

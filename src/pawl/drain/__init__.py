@@ -1,1 +1,1 @@
-"""Draining nodes: a new pod before the old one ends, within disruption budgets."""
+"""Drains nodes within PodDisruptionBudgets, starting replacement pods first where possible."""

@@ -1,8 +1,8 @@
-"""Compare the free resources of the nodes that stay with what still has to move there.
+"""Checks that the remaining nodes have enough free resources for the pods that still have to move.
 
-Sums are kept current by changes, so that a look costs the same with twenty thousand pods. It
-reports only what fits in no placement (too little of a resource in all). Whether a single pod finds
-its place is the scheduler's to say.
+The totals are updated from watch events, so a check stays cheap with 20,000 pods. Only a shortage
+of the cluster-wide total is reported. Whether an individual pod fits on a node is left to the
+scheduler.
 """
 
 from __future__ import annotations
@@ -18,26 +18,29 @@ from pawl.workloads import quantity
 AMOUNTS: dict[str, Callable[[int], str]] = {
     "cpu": quantity.cpu,
     "memory": quantity.size,
-    "pods": lambda count: f"{counted(count, 'place')} for pods",
+    "pods": lambda count: counted(count, "pod slot"),
 }
 Amount = Counter[str]
 
 
 class Capacity:
+    """Running totals of the resource requests on each node, maintained from watch events."""
+
     def __init__(self) -> None:
         self._nodes: dict[str, WatchedNode] = {}
         self._pods: dict[str, Pod] = {}
         self._asked: dict[str, Amount] = defaultdict(Counter)
-        """By node: what all its pods ask for."""
+        """The total requests of all pods, by node."""
         self._moves: dict[str, Amount] = defaultdict(Counter)
-        """By node: what those of them ask for whose successor is not made yet."""
+        """The total requests of the pods that have no replacement pod yet, by node."""
         self._owners: dict[str, Counter[tuple[str, str]]] = defaultdict(Counter)
-        """By node: whose pods leave it, also those whose successor is made."""
+        """The number of pods that each controller must move, by node. Includes pods that already
+        have a replacement."""
         self._unschedulable: set[str] = set()
         """UIDs of pods without a node."""
 
     def apply(self, change: Change) -> bool:
-        """Apply a change; return whether it changed a sum."""
+        """Apply a watch event and return whether it changed any total."""
         match change:
             case Listed(what="nodes", items=items):
                 self._nodes = {i.name: i for i in items if isinstance(i, WatchedNode)}
@@ -66,27 +69,32 @@ class Capacity:
         return True
 
     def shortage(self, leaving: set[str]) -> str:
-        """Return which resource the open nodes lack for the pods that still have to move.
+        """Describe the resource that the schedulable nodes lack for the pods on the `leaving`
+        nodes.
 
-        Return "" if nothing is missing, or if a node does not report its size.
+        Return "" if there is enough capacity, or if a node does not report its allocatable
+        resources.
         """
         leaving = leaving & self._nodes.keys()
-        stay = [n for n in self._nodes.values() if _open(n) and n.name not in leaving]
-        if not leaving or not all(n.pods for n in stay):
+        remaining = [n for n in self._nodes.values() if _open(n) and n.name not in leaving]
+        if not leaving or not all(n.pods for n in remaining):
             return ""
-        need: Amount = Counter()
+        required: Amount = Counter()
         for name in leaving:
-            need.update(self._moves[name])
+            required.update(self._moves[name])
         for uid in self._unschedulable:
             pod = self._pods[uid]
             if any(self._owners[name][_owner(pod)] for name in leaving):
-                need.update(_asks(pod))
-        for what, said in AMOUNTS.items():
-            free = sum(max(0, getattr(n, what) - self._asked[n.name][what]) for n in stay)
-            if need[what] > free:
+                required.update(_asks(pod))
+        for resource, formatted in AMOUNTS.items():
+            free = sum(
+                max(0, getattr(n, resource) - self._asked[n.name][resource]) for n in remaining
+            )
+            if required[resource] > free:
                 return (
-                    f"{counted(len(stay), 'open node', 'have')} {said(free)} left in all, and what "
-                    f"still has to leave {', '.join(sorted(leaving))} asks for {said(need[what])}."
+                    f"Not enough capacity: {counted(len(remaining), 'schedulable node', 'have')} "
+                    f"{formatted(free)} free in total, but the pods that still have to leave "
+                    f"{', '.join(sorted(leaving))} request {formatted(required[resource])}."
                 )
         return ""
 
@@ -121,13 +129,13 @@ def _open(node: WatchedNode) -> bool:
 def _moves(pod: Pod) -> bool:
     """Return whether the pod still has to move.
 
-    Pods that are being replaced are skipped: the new pod is counted already.
+    A pod that is already being replaced does not count, because its replacement is counted instead.
     """
     return not (pod.stays_on_node or pod.terminating or pod.released)
 
 
 def _weight(pod: Pod) -> object:
-    """Return every property of a pod that a sum depends on."""
+    """Return the fields of a pod that affect the resource totals."""
     return pod.node, pod.finished, pod.stays_on_node, _moves(pod), _owner(pod), pod.cpu, pod.memory
 
 

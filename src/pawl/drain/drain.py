@@ -1,17 +1,17 @@
-"""Draining a node: workload by workload, and no pod before its successor where that is legal.
+"""Drains one node, workload by workload, starting replacement pods first where possible.
 
-Pods leave in the order of their workloads' dependencies: only those of the lowest tier on the node
-are touched, and the next tier waits until what left is Ready again elsewhere. A pod that may surge
-is released from its ReplicaSet first, which makes another at once; the old one serves until the new
-one is Ready. Then it is evicted, as every other pod: by the Eviction API alone, which keeps every
-disruption budget. A 429 is the budget speaking: pawl waits for that budget to change, and says
-which pod waits for which. Webhook denials and server errors are tried again as well; only a refusal
-that no wait can change fails the step. Pods of DaemonSets and mirror pods belong to the node and
-stay; Jobs complete. What the plan temporary_changes for a workload is in `loosen`.
+Pods move in dependency order: only the lowest tier on the node moves, and the next tier waits until
+the replacement pods are Ready. A pod that can surge is first detached from its ReplicaSet, which
+creates a replacement immediately. The old pod keeps serving until the replacement is Ready.
 
-Waits watch: a pass reads the cluster, does what is due, and sleeps until something of it changes.
-A release is a mark on the pod itself, so that whoever resumes goes on with it and releases nobody
-twice.
+Pods are removed through the Eviction API, which enforces PodDisruptionBudgets (PDBs). On a 429
+response, pawl reports which PDB blocks the pod and waits for that PDB to change. Webhook denials
+and server errors are also retried; only a permanent rejection fails the step. DaemonSet pods and
+mirror pods stay on the node, and Jobs run to completion. Temporary changes to workloads are in
+`DrainChanges`.
+
+Each iteration reads the cluster, acts, and sleeps until a relevant watch event arrives. A detached
+pod carries a marker, so a resumed run continues the surge instead of detaching another pod.
 """
 
 from __future__ import annotations
@@ -37,48 +37,59 @@ from pawl.steps.node_marks import keep_closed
 
 
 class Stalled(StepFailed):
-    """Nothing has moved for as long as a drain may wait; the message says which pod, which budget,
-    how many it needs and how many it has."""
+    """The drain made no progress within its timeout. The message names the blocked pods and
+    PDBs."""
 
 
 def accepted_bare(pod: Pod, ctx: Context) -> bool:
-    """Return whether a person has accepted that exactly this pod ends for good."""
+    """Return whether a waiver in the plan permits deleting this pod, which has no controller."""
     return ctx.plan.accepts("PAWL-W105", f"pod {pod.namespace}/{pod.name}", pod.uid)
 
 
 async def drain(ctx: Context, node: str, *, comes_back: bool) -> None:
-    """Move all pods that leave. `StepFailed` names those that did not, and what was loosened or
-    released for nothing is given back first. `comes_back`: the node takes pods again afterwards, so
-    that a successor without another place may wait for it."""
+    """Move all evictable pods off a node and wait until their replacements are Ready.
+
+    Args:
+        ctx: The context of the running step.
+        node: The name of the cordoned node.
+        comes_back: Whether the node is uncordoned afterward. If so, a replacement pod that fits on
+            no other node may stay Pending until then.
+
+    Raises:
+        StepFailed: Some pods could not be moved. Detached pods are reattached and temporary changes
+            are reverted first.
+    """
     await ctx.drains.begin()
-    own = _Drain(ctx, node, await drain_order(ctx, node), comes_back)
+    node_drain = _Drain(ctx, node, await drain_order(ctx, node), comes_back)
     try:
-        await own.run()
+        await node_drain.run()
     except (Temporary, Unreachable):
-        raise  # it goes on from where it stands
+        raise  # The step is retried and continues from the current state.
     except StepFailed:
         await take_back(ctx, node)
-        await own.changes.end()
+        await node_drain.changes.end()
         raise
     finally:
-        own.close()
+        node_drain.close()
 
 
 class _Drain:
+    """The state and the control loop of one node's drain."""
+
     def __init__(self, ctx: Context, node: str, order: DrainOrder, comes_back: bool) -> None:
         self.ctx, self.node, self.order, self.comes_back = ctx, node, order, comes_back
         self.seen: set[str] = set()
-        """UIDs of all pods that had to leave."""
+        """The UIDs of all pods that this drain has had to move."""
         self.next_try: dict[str, float] = {}
         self.wait: dict[str, float] = {}
         self.blocked: dict[str, str] = {}
-        """UID -> the budget ("namespace/name") that said no."""
+        """Pod UID -> the PDB ("namespace/name") that rejected its eviction."""
         self.reasons: dict[str, str] = {}
         self.moves: dict[str, tuple[str, str, int]] = {}
-        """UID of the pod that goes -> (namespace, owner, Ready pods that must be there again)."""
+        """UID of a moving pod -> (namespace, owner, number of Ready pods to wait for)."""
         self.unschedulable_since: dict[str, float] = {}
         self.full_since: dict[str, float] = {}
-        """UID of an only pod -> since when its successor is Ready."""
+        """UID of a single-replica pod -> the time at which its replacement became Ready."""
         self.tiers = Tiers(ctx, order, self._is_moving, comes_back)
         self.spaces: set[str] = set()
         self.last = (-1, -1)
@@ -88,37 +99,40 @@ class _Drain:
 
     async def run(self) -> None:
         ctx = self.ctx
-        began = moved = ctx.now()
+        started_at = progressed_at = ctx.now()
         with ctx.drains.cache.subscribe(self._is_relevant) as self.subscription:
             while True:
                 self.subscription.clear()
                 ctx.safe_point()
                 await keep_closed(ctx, self.node)
-                found = await ctx.tools.kube.pods_on(self.node)
-                pods = [own_marks.seen(ctx, p) for p in found if not self._stays(p)]
+                on_node = await ctx.tools.kube.pods_on(self.node)
+                pods = [own_marks.seen(ctx, p) for p in on_node if not self._stays(p)]
                 self.spaces |= {p.namespace for p in pods}
                 self.seen |= {p.uid for p in pods}
                 self._refuse_bare(pods)
                 await self._finish_arrived({p.uid: p for p in pods})
                 if not pods and not self.moves:
                     await self.changes.end()
-                    self._record_evidence(began)
+                    self._record_evidence(started_at)
                     return
-                held = ctx.drains.invariants.why_not_move() if pods else ""
-                said = held or (await self.tiers.why_not(pods) if pods else "")
-                if pods and not said:
+                invariant_blocker = ctx.drains.invariants.why_not_move() if pods else ""
+                blocker = invariant_blocker or (await self.tiers.why_not(pods) if pods else "")
+                if pods and not blocker:
                     await self._move_due_pods(pods)
-                at = (len(pods), len(self.moves))
-                goes_on = self._queued(pods) or self.tiers.settling or self._only_jobs(pods)
-                if at != self.last or goes_on or held:
-                    self.last, moved = at, ctx.now()  # something moves: that is no stall
-                told = self._report_wait(pods, said)
-                patience = ctx.timeouts.eviction
+                progress = (len(pods), len(self.moves))
+                is_expected_wait = (
+                    self._queued(pods) or self.tiers.settling or self._only_jobs(pods)
+                )
+                if progress != self.last or is_expected_wait or invariant_blocker:
+                    # Progress or an expected wait resets the timeout.
+                    self.last, progressed_at = progress, ctx.now()
+                reasons = self._report_wait(pods, blocker)
+                timeout = ctx.timeouts.eviction
                 if not pods:
-                    patience = max(patience, ctx.drains.pace.last_ready_timeout)
-                if ctx.now() - moved >= patience:
-                    raise Stalled(self._stalled(pods, patience, told.rstrip(".")))
-                await self.subscription.wait(self._until_due(pods, moved + patience))
+                    timeout = max(timeout, ctx.drains.pace.last_ready_timeout)
+                if ctx.now() - progressed_at >= timeout:
+                    raise Stalled(self._stalled(pods, timeout, reasons.rstrip(".")))
+                await self.subscription.wait(self._until_due(pods, progressed_at + timeout))
 
     def _stays(self, p: Pod) -> bool:
         """Return whether the drain leaves the pod on the node.
@@ -139,16 +153,17 @@ class _Drain:
             )
         if pods:
             return (
-                f"{self.node} was not empty after {patience:.0f} s: {told}. Make room for them or "
-                "relax the budget, then: pawl resume."
+                f"The drain of {self.node} timed out after {patience:.0f} s: {told}. Add capacity "
+                "for these pods or relax their PodDisruptionBudget, then run `pawl resume`."
             )
         return (
-            f"{self.node} is empty, but what left it is not Ready elsewhere after "
-            f"{patience:.0f} s: {told}. Look at these pods, then: pawl resume."
+            f"{self.node} is drained, but the replacement pods are not Ready after "
+            f"{patience:.0f} s: {told}. Check these pods, then run `pawl resume`."
         )
 
     def close(self) -> None:
-        """Free everything that this drain still holds: slots, changes and watched surges."""
+        """Release this drain's throttle slots and temporary changes, and stop monitoring its
+        surges."""
         self.ctx.drains.throttle.forget(self.moves)
         self._wake_waiting_drains()
         self.changes.let_go()
@@ -156,7 +171,7 @@ class _Drain:
             self.ctx.drains.invariants.surge_ended(namespace, owner)
 
     def _record_evidence(self, began: float) -> None:
-        """Journal how long the drain took."""
+        """Record the duration of the drain in the journal."""
         throttle = self.ctx.drains.throttle
         times = DrainTimes(
             node=self.node,
@@ -171,10 +186,11 @@ class _Drain:
     # -- waiting -----------------------------------------------------------------------------
 
     def _is_relevant(self, change: Change) -> bool:
-        """Return whether a change matters to this drain.
+        """Return whether a watch event should wake this drain.
 
-        That is a change of the node, of its pods, and of pods and budgets in the namespaces whose
-        pods it moves. If a budget allows evictions again, its pods are tried again at once.
+        Relevant events concern the node, its pods, or the pods and PDBs in the namespaces of those
+        pods. When a PDB allows evictions again, the retry delay of the pods that it blocked is
+        canceled.
         """
         item = getattr(change, "item", None)
         match item:
@@ -192,40 +208,46 @@ class _Drain:
         return item is None
 
     def _until_due(self, pods: list[Pod], deadline: float) -> float:
+        """Return the seconds until the next retry, handover, settle time or deadline is due."""
         now = self.ctx.now()
-        left = {p.uid for p in pods}
-        due = [at for uid, at in self.next_try.items() if uid in left and at > now]
+        remaining = {p.uid for p in pods}
+        due = [at for uid, at in self.next_try.items() if uid in remaining and at > now]
         pace = self.ctx.drains.pace
-        known = [since + pace.handover for uid, since in self.full_since.items() if uid in left]
-        due += [at for at in known if at > now]
+        handovers = [
+            since + pace.handover for uid, since in self.full_since.items() if uid in remaining
+        ]
+        due += [at for at in handovers if at > now]
         if self.tiers.settling:
             due.append(self.tiers.settling[1])
         return max(0.02, min([deadline, now + RECHECK, *due]) - now)
 
     def _queued(self, pods: list[Pod]) -> bool:
-        """Return whether this node only waits for pods of other nodes to start."""
+        """Return whether this drain is only waiting for pods from other nodes to start."""
         starting = self.ctx.drains.throttle.starting
         return bool(pods) and not self.moves and any(k not in self.moves for k in starting)
 
     def _only_jobs(self, pods: list[Pod]) -> bool:
-        """Return whether all that are left run, and end by themselves when their work is done. A
-        Job's pod need not be Ready: it is not once one of its containers is done."""
+        """Return whether all remaining pods belong to Jobs and are running.
+
+        Readiness is ignored, because a Job's pod stops being Ready when one of its containers
+        exits.
+        """
         return bool(pods) and all(
             self.order.completes(p) and not p.pending and not p.terminating for p in pods
         )
 
     def _report_wait(self, pods: list[Pod], said: str) -> str:
-        """Report what the drain waits for; return all reasons."""
-        left = {p.uid for p in pods} | set(self.moves)
-        told = [said] if said else [why for u, why in self.reasons.items() if u in left]
-        ending = [p for p in pods if p.terminating]
-        told += [_ending(p) for p in ending] if not told else []
-        more = "; ".join(sorted(set(told))[:3])
+        """Report up to three reasons why the drain is waiting, and return all reasons as text."""
+        remaining = {p.uid for p in pods} | set(self.moves)
+        reasons = [said] if said else [why for u, why in self.reasons.items() if u in remaining]
+        terminating = [p for p in pods if p.terminating]
+        reasons += [_ending(p) for p in terminating] if not reasons else []
+        summary = "; ".join(sorted(set(reasons))[:3])
         if not pods:
-            self.ctx.waiting(f"{self.node} is empty; {more}")
-        elif more:
-            self.ctx.waiting(f"{counted(len(pods), 'pod', 'are')} left on {self.node}; {more}")
-        return "; ".join(sorted(set(told))) or _names(pods) + " did not end"
+            self.ctx.waiting(f"{self.node} is drained; {summary}")
+        elif summary:
+            self.ctx.waiting(f"{counted(len(pods), 'pod', 'are')} left on {self.node}; {summary}")
+        return "; ".join(sorted(set(reasons))) or _names(pods) + " did not terminate"
 
     def _refuse_bare(self, pods: list[Pod]) -> None:
         bare = [
@@ -238,40 +260,40 @@ class _Drain:
         ]
         if bare:
             raise StepFailed(
-                f"{_names(bare)} on {self.node} has no controller that would make it again "
-                "elsewhere: delete or move it, then: pawl resume."
+                f"{_names(bare)} on {self.node} has no controller to recreate it on another node. "
+                "Delete or move the pod, then run `pawl resume`."
             )
 
-    # -- whose turn it is --------------------------------------------------------------------
+    # -- selecting pods ----------------------------------------------------------------------
 
     def _is_moving(self, namespace: str, owner: str) -> bool:
         starting = self.ctx.drains.throttle.starting
         return any(f[:2] == (namespace, owner) and u in starting for u, f in self.moves.items())
 
     async def _move_due_pods(self, pods: list[Pod]) -> None:
-        """Move every pod that is due."""
-        turn = [
+        """Start or continue the move of each pod in the current tier."""
+        candidates = [
             p
             for p in pods
             if not p.terminating
             and (self.order.completes(p) or self.order.of(p).tier <= self.tiers.now)
         ]
-        turn.sort(key=lambda p: (p.priority, p.namespace, p.name))
+        candidates.sort(key=lambda p: (p.priority, p.namespace, p.name))
         due: list[Pod] = []
-        for p in turn:
-            own = self.order.of(p)
+        for p in candidates:
+            settings = self.order.of(p)
             if p.released:
-                self._track_released(p, own)
+                self._track_released(p, settings)
                 if await self._successor_ready(p) and self._is_due(p):
                     due.append(p)
             elif self.order.completes(p):
-                stuck = "is a Job's and has not started: delete it if it cannot"
-                what = stuck if p.pending else "is left to complete"
-                self.reasons[p.uid] = f"pod {p.namespace}/{p.name} {what}"
-            elif surges(p, own.method):
-                await self.provider_load.slow_down(own)
-                await self._release(p, own)
-            elif self._is_due(p) and await self._may_leave(p, own):
+                stuck = "belongs to a Job and has not started; delete the pod if it cannot start"
+                status = stuck if p.pending else "is running to completion"
+                self.reasons[p.uid] = f"pod {p.namespace}/{p.name} {status}"
+            elif surges(p, settings.method):
+                await self.provider_load.slow_down(settings)
+                await self._release(p, settings)
+            elif self._is_due(p) and await self._may_leave(p, settings):
                 due.append(p)
         await self._evict(due[:AT_ONCE])
 
@@ -279,53 +301,54 @@ class _Drain:
         return self.next_try.get(p.uid, 0.0) <= self.ctx.now()
 
     async def _may_leave(self, p: Pod, own: WorkloadDrain) -> bool:
-        """Return whether the pod may be evicted now.
+        """Reserve a throttle slot, apply any temporary changes, and return whether to evict the pod
+        now.
 
-        Its successor gets a slot first, because other drains look for one too. Temporary changes
-        that the plan makes for the workload come before the eviction.
+        The slot is reserved first because concurrent drains compete for slots.
         """
         if p.uid not in self.moves:
             if not self._has_room(p, own):
                 return False
             self._start_move(p, own, "", 0)
             if p.owner.startswith(COUNTED):
-                now = await self.ctx.tools.kube.replica_status(p.namespace, p.owner)
-                self.moves[p.uid] = (p.namespace, p.owner, min(now.ready, own.ready))
+                status = await self.ctx.tools.kube.replica_status(p.namespace, p.owner)
+                self.moves[p.uid] = (p.namespace, p.owner, min(status.ready, own.ready))
         why = await self.changes.why_not_evict(p, own)
         if why:
             self.reasons[p.uid] = why
         return not why
 
-    # -- leaving -----------------------------------------------------------------------------
+    # -- evicting ----------------------------------------------------------------------------
 
     async def _evict(self, due: list[Pod]) -> None:
-        for pod, answer in await evict(self.ctx, due):
-            if answer.ok:
-                for known in (self.reasons, self.blocked, self.wait, self.next_try):
-                    known.pop(pod.uid, None)
+        for pod, response in await evict(self.ctx, due):
+            if response.ok:
+                for by_uid in (self.reasons, self.blocked, self.wait, self.next_try):
+                    by_uid.pop(pod.uid, None)
                 continue
-            if not pod.released:  # it has not left: nothing starts for it
+            if not pod.released:  # The pod was not evicted, so no replacement is starting.
                 self._cancel_move(pod.uid)
-            if answer.overlapping and pod.released:
+            if response.overlapping and pod.released:
                 await self._delete_within_budgets(pod)
-            elif not answer.retry:
+            elif not response.retry:
                 raise StepFailed(
-                    f"pod {pod.namespace}/{pod.name} on {self.node} cannot be evicted: {answer.why}"
+                    f"pod {pod.namespace}/{pod.name} on {self.node} cannot be evicted: "
+                    f"{response.why}"
                 )
             else:
-                self._retry_later(pod, answer)
+                self._retry_later(pod, response)
 
     async def _delete_within_budgets(self, pod: Pod) -> None:
-        """Delete a pod that two budgets select, if both allow it.
+        """Delete a pod that several PDBs select, if all of them allow a disruption.
 
-        The Eviction API never accepts such a pod. Its successor is Ready, so both budgets are
-        checked here.
+        The Eviction API always rejects such a pod. Its replacement is already Ready, so pawl checks
+        the PDBs itself.
         """
         allowed = await self.ctx.tools.kube.allowances(pod)
         if not allowed or min(allowed.values()) < 1:
-            full = min(allowed, key=lambda b: allowed[b], default="")
-            said = f"budget {full} of its {len(allowed)} allows nothing now"
-            self._retry_later(pod, Evicted(ok=False, why=said))
+            exhausted = min(allowed, key=lambda b: allowed[b], default="")
+            reason = f"PDB {exhausted}, one of {len(allowed)} matching PDBs, allows no disruption"
+            self._retry_later(pod, Evicted(ok=False, why=reason))
             return
         async with self.ctx.effect("delete", f"{pod.namespace}/{pod.name}", on_host=False):
             await self.ctx.tools.kube.delete(pod)
@@ -341,26 +364,32 @@ class _Drain:
         if answer.budget:
             self.blocked[pod.uid] = f"{pod.namespace}/{answer.budget}"
         if answer.busy:
-            self.ctx.drains.throttle.slow_down("the API asks for fewer requests", self.ctx.now())
+            self.ctx.drains.throttle.slow_down(
+                "the API server is throttling requests", self.ctx.now()
+            )
 
-    # -- on the way --------------------------------------------------------------------------
+    # -- tracking moves ----------------------------------------------------------------------
 
     def _has_room(self, p: Pod, own: WorkloadDrain) -> bool:
-        """Return whether one more pod may start; if not, note the reason."""
+        """Return whether the throttle lets another pod start, and record the reason if it does
+        not."""
         why = self.ctx.drains.throttle.why_not(
             own.workload, own.at_once, dict(own.needs), self._provider_not_ready(own)
         )
         if why:
-            self.reasons[p.uid] = f"pod {p.namespace}/{p.name} waits: {why}"
+            self.reasons[p.uid] = f"pod {p.namespace}/{p.name} is waiting: {why}"
         return not why
 
     def _provider_not_ready(self, own: WorkloadDrain) -> str:
-        """Return which pod of a provider is not Ready; it gets no new clients then. "" if none."""
+        """Describe a pod of the workload's dependencies that is not Ready, or return "".
+
+        Clients of a dependency do not move while one of its pods is not Ready.
+        """
         if not own.providers:
             return ""
         for p in self.ctx.drains.cache.pods.values():
             if self.comes_back and not p.node:
-                continue  # it waits for the node itself
+                continue  # The pod is Pending until this node is uncordoned.
             starting = not p.ready and p.owner and not (p.terminating or p.finished)
             if starting and (workload := workload_of(p)) in own.providers:
                 return f"{p.namespace}/{p.name} of {workload} is not Ready"
@@ -394,7 +423,7 @@ class _Drain:
             self._wake_waiting_drains()
 
     def _track_released(self, p: Pod, own: WorkloadDrain) -> None:
-        """Track a pod that an earlier process released."""
+        """Track the move of a pod that an earlier pawl process detached from its ReplicaSet."""
         if p.uid not in self.moves:
             self.ctx.drains.invariants.surge_began(p.namespace, p.released)
             self._start_move(p, own, p.released, own.ready)
@@ -409,20 +438,18 @@ class _Drain:
             await self.ctx.tools.kube.release(p, self.ctx.owner)
 
     async def _successor_ready(self, p: Pod) -> bool:
-        now = await self.ctx.tools.kube.replica_status(p.namespace, p.released)
+        status = await self.ctx.tools.kube.replica_status(p.namespace, p.released)
         name = f"{p.namespace}/{p.name}"
-        if now.ready >= min(now.wanted, self.order.of(p).ready):
+        if status.ready >= min(status.wanted, self.order.of(p).ready):
             self.unschedulable_since.pop(p.uid, None)
             self._finish_move(p.uid)
-            if now.wanted != 1:
+            if status.wanted != 1 or self._handed_over(p.uid):
                 return True
-            if self._handed_over(p.uid):
-                return True
-            self.reasons[p.uid] = f"pod {name} stays until its successor is known everywhere"
+            self.reasons[p.uid] = f"pod {name} keeps serving until traffic reaches its replacement"
             return False
         self.full_since.pop(p.uid, None)
-        self.reasons[p.uid] = f"pod {name} stays until its successor is Ready: {of_wanted(now)}"
-        self._check_unschedulable(p.uid, now)
+        self.reasons[p.uid] = f"pod {name} is waiting for its replacement: {of_wanted(status)}"
+        self._check_unschedulable(p.uid, status)
         return False
 
     def _handed_over(self, uid: str) -> bool:
@@ -430,16 +457,20 @@ class _Drain:
         return self.ctx.now() - since >= self.ctx.drains.pace.handover - 0.001
 
     def _check_unschedulable(self, uid: str, now: ReplicaStatus) -> None:
-        """Pause the run if a successor has had no node for too long."""
-        most = self.ctx.drains.pace.unschedulable_timeout
+        """Pause the run if a replacement pod has been unschedulable for too long."""
+        timeout = self.ctx.drains.pace.unschedulable_timeout
         if not now.pending or self.comes_back:
             self.unschedulable_since.pop(uid, None)
-        elif self.ctx.now() - self.unschedulable_since.setdefault(uid, self.ctx.now()) > most:
+        elif self.ctx.now() - self.unschedulable_since.setdefault(uid, self.ctx.now()) > timeout:
             self.unschedulable_since.pop(uid)
-            self.ctx.pause(f"Pod {now.pending} For {most:.0f} s now. Make room.", by="pawl")
+            self.ctx.pause(
+                f"Pod {now.pending} It has been unschedulable for {timeout:.0f} s. Add capacity, "
+                "then run `pawl resume`.",
+                by="pawl",
+            )
 
     async def _finish_arrived(self, pods: dict[str, Pod]) -> None:
-        """Finish the moves whose workload has all its Ready pods again."""
+        """Finish each move whose workload has the expected number of Ready pods again."""
         for uid, (namespace, owner, ready) in list(self.moves.items()):
             pod = pods.get(uid)
             if pod is not None and not pod.terminating:
@@ -448,24 +479,26 @@ class _Drain:
                 self._finish_move(uid)
                 del self.moves[uid]
                 continue
-            now = await self.ctx.tools.kube.replica_status(namespace, owner)
-            back = self.comes_back and bool(now.pending)
-            if now.ready >= min(ready, now.wanted) or back:
+            status = await self.ctx.tools.kube.replica_status(namespace, owner)
+            waits_for_node = self.comes_back and bool(status.pending)
+            if status.ready >= min(ready, status.wanted) or waits_for_node:
                 del self.moves[uid]
                 self.reasons.pop(uid, None)
                 self._finish_move(uid)
                 if not any(f[:2] == (namespace, owner) for f in self.moves.values()):
                     self.ctx.drains.invariants.surge_ended(namespace, owner)
             else:
-                self.reasons[uid] = f"{namespace}/{owner} is not fully Ready yet: {of_wanted(now)}"
-                self._check_unschedulable(uid, now)
+                self.reasons[uid] = (
+                    f"{namespace}/{owner} is not fully Ready yet: {of_wanted(status)}"
+                )
+                self._check_unschedulable(uid, status)
 
 
 def _ending(pod: Pod) -> str:
-    """Return what may hold a pod that was asked to end."""
+    """Explain why a terminating pod still exists."""
     if pod.finalizers:
-        return f"pod {pod.namespace}/{pod.name} is held by its finalizer {pod.finalizers[0]}"
-    return f"pod {pod.namespace}/{pod.name} is terminating, in {pod.grace_seconds:.0f} s at most"
+        return f"pod {pod.namespace}/{pod.name} is blocked by finalizer {pod.finalizers[0]}"
+    return f"pod {pod.namespace}/{pod.name} is terminating (grace period {pod.grace_seconds:.0f} s)"
 
 
 def _names(pods: list[Pod]) -> str:

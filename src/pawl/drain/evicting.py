@@ -1,4 +1,4 @@
-"""Evictions side by side, each an effect of its own in the journal."""
+"""Evicts pods concurrently and records each eviction in the journal."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from pawl.model.errors import PawlError, Temporary, Unreachable
 from pawl.ports.kube import Evicted, Pod
 
 AT_ONCE = 8
-"""Evictions in parallel: bounded, so that an API server in mid-roll is not flooded. No setting: the
-pace's caps on starts hold before it does, and what it refuses is asked again."""
+"""Limits the load on an API server during its upgrade. This is not a setting, because the limits in
+`policy.pace` apply first and rejected evictions are retried."""
 
 
 class _Refused(Exception):
-    """Leaves the effect without its end in the journal: nothing happened."""
+    """Exits the effect context so that the journal does not record a rejected eviction as done."""
 
     def __init__(self, answer: Evicted) -> None:
         self.answer = answer
@@ -22,15 +22,15 @@ class _Refused(Exception):
 
 
 async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, Evicted]]:
-    """Evict the pods in parallel; return each answer.
+    """Evict the pods concurrently and return each pod with the API server's response.
 
-    Every answer is waited for even if another eviction fails, because what was asked for may
-    happen. The first error is raised then.
+    If one request fails, the others are still awaited because they may succeed. The first permanent
+    error is then raised, or else the first temporary one.
     """
-    answers: list[tuple[Pod, Evicted]] = []
+    responses: list[tuple[Pod, Evicted]] = []
     errors: list[PawlError] = []
 
-    async def one(pod: Pod) -> None:
+    async def evict_one(pod: Pod) -> None:
         try:
             async with ctx.effect("evict", f"{pod.namespace}/{pod.name}", on_host=False):
                 answer = await ctx.tools.kube.evict(pod)
@@ -41,11 +41,11 @@ async def evict(ctx: Context, pods: list[Pod]) -> list[tuple[Pod, Evicted]]:
         except PawlError as error:
             errors.append(error)
             return
-        answers.append((pod, answer))
+        responses.append((pod, answer))
 
     async with anyio.create_task_group() as group:
         for pod in pods:
-            group.start_soon(one, pod)
+            group.start_soon(evict_one, pod)
     if errors:
         raise next((e for e in errors if not isinstance(e, Temporary | Unreachable)), errors[0])
-    return answers
+    return responses

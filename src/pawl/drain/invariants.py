@@ -1,15 +1,15 @@
-"""Invariants of moving pods, looked at on every change; a breach pauses the run within that event.
+"""Checks safety invariants on every watch event during drains, and pauses the run on a violation.
 
-    no pod lands on a node that is closed, unless it tolerates that or its template names the node
-    Ready pods of a workload that surges are never fewer than when its surge began
-    a node that was Ready stays Ready, unless pawl works on it
-    the nodes that stay have room for what still has to move there
+- No pod is scheduled on a cordoned node, unless it tolerates the cordon or sets `nodeName`.
+- A surging workload never has fewer Ready pods than when its surge began.
+- A Ready node stays Ready, unless pawl is working on it.
+- The remaining nodes have enough capacity for the pods that still have to move.
 
-A node that is lost may be back soon: until then no pod moves, and the run pauses after `recovers`
-seconds.
+A node that becomes NotReady may recover. No pods move in the meantime, and the run pauses after
+`recovers` seconds.
 
-A pause lets what is half done come to a safe point and begins nothing more. That is right even
-where somebody else is the cause: two causes of disruption at once are one too many.
+A pause lets operations in progress reach a safe point and starts no new ones. The run pauses even
+if pawl did not cause the violation, to avoid adding a second disruption.
 """
 
 from __future__ import annotations
@@ -26,17 +26,24 @@ from pawl.ports.kube import Kube, Pod
 from pawl.ports.watch import Change, Gone, Listed, Put, WatchedNode
 
 APART = 2.0
-"""Seconds by which two watches may be apart: each is begun anew now and then, over a connection and
-a TLS handshake of its own, which a busy API server takes a second for."""
+"""The maximum lag between two watches. A watch reconnects periodically, and the TLS handshake can
+take a second on a busy API server."""
 GRACE = 2.0
-"""Seconds for which a pod may still appear on a node that was just closed: it was bound before."""
+"""Seconds after a cordon during which a pod that was bound earlier may still appear on the node."""
 Key = tuple[str, str]
 """(namespace, "ReplicaSet/name")."""
 
 
 class DrainInvariants:
-    """`busy`: the nodes that are worked on. `leaving`: those whose pods must find room elsewhere
-    now, and `behind` those that stay behind. `pause`: what a breach does."""
+    """Monitors the cluster during drains and pauses the run when an invariant is violated.
+
+    Args:
+        busy: Returns the nodes that running steps are working on.
+        leaving: Returns the nodes whose pods must fit on other nodes now.
+        behind: Returns the nodes that the run skips without draining them.
+        pause: Pauses the run with the given reason.
+        recovers: Seconds that a NotReady node has to recover.
+    """
 
     def __init__(
         self,
@@ -56,33 +63,34 @@ class DrainInvariants:
         self._pause = pause
         self._capacity = Capacity()
         self._looking = False
-        """Whether a lack of room is being confirmed."""
+        """Whether a capacity shortage is being confirmed."""
         self._surging: dict[Key, int] = {}
         self._closed: dict[str, float] = {}
-        """Closed nodes, and since when that is known."""
+        """Cordoned node -> the time at which the cordon was first observed."""
         self._old: set[str] = set()
-        """UIDs that are no news on a closed node."""
+        """The UIDs of the pods whose placement has already been seen."""
         self.pinned: set[Key] = set()
         """Controllers whose pod template sets `nodeName`. Their pods bypass a cordon."""
         self._ready: set[str] = set()
         self._lost: dict[str, float] = {}
-        """Nodes that were Ready and are not any more, and since when."""
+        """Node that stopped being Ready -> the time at which that was observed."""
         cache.add_listener(self.apply)
 
     def surge_began(self, namespace: str, owner: str) -> None:
-        """Watch a workload's Ready pods from now on: there must not be fewer than now."""
+        """Start checking that the workload keeps at least its current number of Ready pods."""
         self._surging.setdefault((namespace, owner), self._serving((namespace, owner)))
 
     def surge_ended(self, namespace: str, owner: str) -> None:
-        """Stop watching a workload whose surge is over."""
+        """Stop checking the Ready pods of a workload whose surge has finished."""
         self._surging.pop((namespace, owner), None)
 
     def why_not_move(self) -> str:
-        """Return which node is lost, so that no pod may move; "" if none is."""
+        """Return a message if a node is unexpectedly NotReady, or "" if pods may move."""
         lost = sorted(self._lost.keys() - self._busy())
         return f"node {', '.join(lost)} is not Ready" if lost else ""
 
     def apply(self, change: Change) -> None:
+        """Check the invariants against one watch event."""
         if self._capacity.apply(change) and not self._looking and not self._cache.incomplete:
             self._looking = bool(self._capacity.shortage(self._leaving()))
             if self._looking:
@@ -91,8 +99,8 @@ class DrainInvariants:
             case Listed(what="pods", items=items):
                 self._old = {i.uid for i in items if isinstance(i, Pod)}
             case Listed(what="nodes", items=items):
-                there = {i.name for i in items if isinstance(i, WatchedNode)}
-                for name in self._lost.keys() - there:
+                existing = {i.name for i in items if isinstance(i, WatchedNode)}
+                for name in self._lost.keys() - existing:
                     del self._lost[name]
                 for i in items:
                     if isinstance(i, WatchedNode):
@@ -122,11 +130,12 @@ class DrainInvariants:
             self._group.start_soon(self._confirm_lost, node.name, since)
 
     async def _confirm_lost(self, node: str, since: float) -> None:
-        """Pause the run unless the node comes back, as after a reboot, or is removed."""
+        """Pause the run unless the node recovers in time, for example after a reboot, or is
+        deleted."""
         await anyio.sleep(self._recovers)
         if self._lost.get(node) == since:
-            del self._lost[node]  # whoever resumes has looked at it
-            self._pause(f"Node {node} was Ready and is not any more. Look at it.")
+            del self._lost[node]  # The operator checks the node before resuming.
+            self._pause(f"Node {node} is no longer Ready. Check the node, then run `pawl resume`.")
 
     def _landed(self, pod: Pod) -> None:
         bypasses = pod.tolerant or (pod.namespace, pod.controller) in self.pinned
@@ -138,26 +147,26 @@ class DrainInvariants:
             self._group.start_soon(self._confirm_landed, pod, since)
 
     async def _confirm_landed(self, pod: Pod, since: float) -> None:
-        """Pause the run if the node is still closed a moment later.
+        """Pause the run if the pod's node is still cordoned after a short delay.
 
-        Pods and nodes come by two watches, so the news that the node is open again may be late.
+        Pods and nodes have separate watches, so the uncordon event may arrive after the pod event.
         """
         await anyio.sleep(APART)
         if self._closed.get(pod.node) == since:
             self._pause(
-                f"Pod {pod.namespace}/{pod.name} landed on {pod.node}, which is closed: it would "
-                "have to move twice. Look at what it tolerates, and who has placed it there."
+                f"Pod {pod.namespace}/{pod.name} was scheduled on cordoned node {pod.node} and "
+                "would have to move twice. Check its tolerations and its scheduler."
             )
 
     async def _confirm_short(self) -> None:
-        """Pause the run if room is still missing a moment later.
+        """Pause the run if capacity is still insufficient after a short delay.
 
-        A new node and the pods bound to it come by two watches.
+        Pods and nodes have separate watches, so a new node may be reported after its pods.
         """
         await anyio.sleep(APART)
         self._looking = False
         if short := self._capacity.shortage(self._leaving() - self._behind()):
-            self._pause(f"{short} Make room or add a node, then: pawl resume.")
+            self._pause(f"{short} Free up capacity or add a node, then run `pawl resume`.")
 
     def _thinned(self, pod: Pod) -> None:
         key = (pod.namespace, pod.controller)
@@ -166,24 +175,24 @@ class DrainInvariants:
             self._group.start_soon(self._confirm, key, floor)
 
     async def _confirm(self, key: Key, floor: int) -> None:
-        """Pause the run if the workload really lost a pod.
+        """Pause the run if a surging workload has lost a Ready pod.
 
-        An autoscaler or a person may want fewer pods by now, which breaks nothing.
+        A scale-down by an autoscaler or a user is not a violation.
         """
         try:
-            wanted = (await self._kube.replica_status(*key)).wanted
+            desired = (await self._kube.replica_status(*key)).wanted
         except PawlError:
-            return  # the next change asks again
+            return  # The next watch event repeats the check.
         serving = self._serving(key)
         if key not in self._surging or serving >= floor:
             return
-        if serving >= wanted:
-            self._surging[key] = wanted
+        if serving >= desired:
+            self._surging[key] = desired
             return
         self._surging[key] = serving
         self._pause(
-            f"{serving} of {wanted} pods of {key[0]}/{key[1]} are Ready while it surges: one was "
-            "lost beside the move. Look at its pods."
+            f"Only {serving} of {desired} pods of {key[0]}/{key[1]} are Ready during its surge: a "
+            "pod that pawl was not moving has been lost. Check the workload's pods."
         )
 
     def _serving(self, key: Key) -> int:

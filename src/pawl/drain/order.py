@@ -1,9 +1,9 @@
-"""Whose turn it is when a node is drained: providers before consumers, and who may surge.
+"""Decides the order in which workloads leave a node, and which of them may surge.
 
-The facts are read once for each node, and the same pure plan as `pawl workloads` prints decides.
-Without all of the facts nothing is released: what selects by a label that a release takes away must
-be known. Then pods leave by eviction alone, in no order, as from any drain. A single object
-that cannot be read keeps only the pods of its own namespace from being released.
+The workloads are read once per node and passed to the same planner that `pawl workloads` uses. A
+surge removes a label from the pod, so pawl must know every object that selects by that label. If a
+resource list cannot be read, pods are therefore evicted in no particular order and without surging.
+If a single object cannot be read, surging is disabled only in its namespace.
 """
 
 from __future__ import annotations
@@ -26,16 +26,23 @@ from pawl.workloads.owners import HASH, above
 from pawl.workloads.surroundings import Method
 
 LAST = 1 << 30
-"""The tier of pods that the facts did not show."""
+"""The tier of pods whose workload is unknown to the planner."""
 LAST_READY = 1 << 30
 """A Ready count that means all desired pods of a workload."""
 
 
 class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
-    """`workload` is its key; `at_once` pods of it may be on the way together. `needs`: what a pod
-    of it takes a slot of while it is on its way, with the limit. `seconds`: predicted for one pod.
-    `budgets` select its pods, by name. `ready` is the number of Ready pods that a drain waits for
-    at most; it is lower for a workload that was unhealthy before the run."""
+    """How the pods of one workload are drained.
+
+    Attributes:
+        workload: The workload's key, "namespace/Kind/name".
+        at_once: The maximum number of its pods that may move concurrently.
+        seconds: The predicted duration of one pod's move.
+        needs: The throttle slots that a moving pod occupies, each with its limit.
+        budgets: The names of the PDBs that select its pods.
+        ready: The maximum number of Ready pods that a drain waits for. It is lower than the replica
+            count for a workload that was unhealthy before the run.
+    """
 
     workload: str
     tier: int
@@ -56,13 +63,16 @@ class WorkloadDrain(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DrainOrder:
-    """The turn of each workload with pods on one node."""
+    """The tier and drain method of each workload that has pods on one node."""
 
     def __init__(self, turns: dict[str, WorkloadDrain]) -> None:
         self._turns = turns
 
     def of(self, pod: Pod) -> WorkloadDrain:
-        """Return the turn of the pod's workload. A Job completes also where no facts show it."""
+        """Return the drain settings of the pod's workload.
+
+        Pods of an unknown workload are evicted last, except that Job pods run to completion.
+        """
         key = workload_of(pod)
         method: Method = "wait" if pod.owner.startswith("Job/") else "evict"
         return self._turns.get(key) or WorkloadDrain(
@@ -70,7 +80,7 @@ class DrainOrder:
         )
 
     def completes(self, pod: Pod) -> bool:
-        """Return whether the pod is left to complete, as those of Jobs are."""
+        """Return whether the drain waits for the pod to complete instead of evicting it."""
         return self.of(pod).method == "wait"
 
     def waits_for_operator(self, pod: Pod) -> bool:
@@ -85,24 +95,28 @@ def workload_of(pod: Pod) -> str:
 
 
 async def drain_order(ctx: Context, node: str) -> DrainOrder:
+    """Read the workloads and plan the drain of one node.
+
+    If the workloads cannot be read, log the reason and evict all pods without ordering.
+    """
     try:
         facts = await ctx.workloads()
     except PawlError as error:
-        ctx.waiting(f"the order of the pods on {node} is not known: {error}")
+        ctx.waiting(f"cannot determine the eviction order for {node}: {error}")
         return DrainOrder({})
     if facts.gaps:
         ctx.waiting(
-            f"the pods on {node} leave in no order and without a surge: "
-            f"{facts.gaps[0].source} was not read ({facts.gaps[0].why})"
+            f"evicting the pods on {node} without ordering or surging: "
+            f"{facts.gaps[0].source} could not be read ({facts.gaps[0].why})"
         )
         return DrainOrder({})
     ctx.drains.cap(facts)
     scenario = Scenario(old=(node,), new=())
-    made = plan(facts, scenario, pace=ctx.plan.pace, patience=ctx.timeouts.eviction)
-    jobs = [j for wave in made.jobs for j in wave]
-    unsure = set(facts.unread_in.values())
-    broken = _already_broken(made, ctx.plan, ctx.unhealthy_before())
-    return DrainOrder(_turns(made, jobs, ctx.drains.pace, broken, unsure))
+    move_plan = plan(facts, scenario, pace=ctx.plan.pace, patience=ctx.timeouts.eviction)
+    jobs = [j for wave in move_plan.jobs for j in wave]
+    incomplete_namespaces = set(facts.unread_in.values())
+    broken = _already_broken(move_plan, ctx.plan, ctx.unhealthy_before())
+    return DrainOrder(_turns(move_plan, jobs, ctx.drains.pace, broken, incomplete_namespaces))
 
 
 def _already_broken(made: MovePlan, approved: Plan, at_preflight: Collection[str]) -> set[str]:
@@ -128,12 +142,12 @@ def _turns(
     broken: Collection[str],
     unsure: Collection[str],
 ) -> dict[str, WorkloadDrain]:
-    """Return the tier and method of each workload.
+    """Return the tier and drain method of each workload.
 
-    A workload waits only for providers that leave the same node, and goes last if it fits on no
-    other node. No client waits for a `broken` workload. Such a workload surges only if its PDB
-    requires that, and a broken Job is evicted because it cannot complete. Nothing surges in the
-    `unsure` namespaces, in which an object could not be read.
+    A workload waits only for dependencies that leave the same node, and moves last if it fits on no
+    other node. Clients do not wait for a `broken` workload. Such a workload surges only if its PDB
+    requires that, and a broken Job is evicted because it cannot complete. Surging is disabled in
+    the `unsure` namespaces, in which an object could not be read.
     """
     tiers = turns(jobs)
 

@@ -1,4 +1,4 @@
-"""Which pod may be taken out of its ReplicaSet for its successor, and how it is given back."""
+"""Decides which pods may be detached from their ReplicaSet for a surge, and reattaches them."""
 
 from __future__ import annotations
 
@@ -9,16 +9,25 @@ from pawl.workloads.surroundings import Method
 
 
 def surges(pod: Pod, method: Method) -> bool:
-    """Return whether a successor starts before the pod goes; only for pods that are Ready."""
+    """Return whether the pod's replacement is started before its eviction. Only Ready pods
+    surge."""
     return method == "surge" and pod.ready and bool(pod.template)
 
 
 async def take_back(ctx: Context, node: str = "") -> list[str]:
-    """Give every released pod (of `node`) back to its ReplicaSet, which ends the one too many."""
-    told = []
+    """Reattach detached pods to their ReplicaSets, which then delete the surplus pods.
+
+    Args:
+        ctx: The context of the running step.
+        node: If set, only the pods on this node are reattached.
+
+    Returns:
+        One message per reattached pod.
+    """
+    messages = []
     for p in await own_marks.released(ctx):
         if not p.terminating and (not node or p.node == node):
             async with ctx.effect("take-back", f"{p.namespace}/{p.name}", on_host=False):
                 await ctx.tools.kube.take_back(p)
-            told.append(f"{p.namespace}/{p.name} is {p.released}'s again.")
-    return told
+            messages.append(f"Pod {p.namespace}/{p.name} was reattached to {p.released}.")
+    return messages

@@ -1,4 +1,4 @@
-"""Share between all drains of a run what they see, how much may happen at once, and what holds."""
+"""The watch cache, throttle and invariants that all drains of a run share."""
 
 from __future__ import annotations
 
@@ -19,12 +19,18 @@ from pawl.workloads.facts import Workloads
 from pawl.workloads.gather import STATIC
 
 ChangeKey = tuple[str, str]
-"""(what, "namespace/Kind/name")."""
+"""The type of a temporary change and its object: ("scale", "namespace/Kind/name")."""
 
 
 class DrainState:
-    """`busy`: the nodes that running steps work on; `behind`: those that stay behind, not drained;
-    `pause`: asks the run to pause, with a reason."""
+    """The state that all drains of a run share.
+
+    Args:
+        busy: Returns the nodes that running steps are working on.
+        behind: Returns the nodes that the run skips without draining them.
+        pause: Pauses the run with the given reason.
+        recovers: Seconds that a NotReady node has to recover.
+    """
 
     def __init__(
         self,
@@ -51,13 +57,15 @@ class DrainState:
         )
         self.throttle = Throttle(self.pace.min_starts, self.pace)
         self.in_use: Counter[str] = Counter()
-        """Objects that are loosened, and how many drains need them so."""
+        """Temporarily changed object -> the number of drains that need the change."""
         self.temporary_changes: dict[ChangeKey, TemporaryChange] | None = None
-        """What was found loosened at first, and what this run has loosened and given back since."""
+        """The temporary changes that are in effect, or None until they are first read from the
+        cluster."""
         self.changes_lock = anyio.Lock()
-        """Held from a change to the reading of its mark: no other drain gives it back between."""
+        """Held from applying a change until its marker is read, so that no other drain reverts it
+        in between."""
         self.reasserted: set[tuple[str, str]] = set()
-        """(node, mark) that somebody had taken away, and that was put back."""
+        """The (node, marker) pairs that pawl has restored after another client removed them."""
         self._plan, self._group = plan, group
         self._busy = busy
         self._retire = {s.action.node for s in plan.steps if isinstance(s.action, RetireNode)}
@@ -65,26 +73,27 @@ class DrainState:
         self._capped = False
 
     async def begin(self) -> None:
-        """Watch from now on, until the run ends."""
+        """Start the watches, which stay open until the run ends."""
         await self.cache.begin(self._group)
 
     def _leaving(self) -> set[str]:
-        """Return the nodes whose pods must find room on the nodes that exist.
+        """Return the nodes whose pods must fit on the existing nodes.
 
-        Once no new machine is to come, those are all nodes that will be removed; until then, those
-        being drained. A node that comes back takes its pods again. While a workload has one replica
-        more, nothing is compared.
+        While new nodes are still to be added, these are only the nodes being drained; afterward,
+        they are all nodes that will be removed. Nodes that are upgraded in place are excluded,
+        because their pods can return. The set is empty while a temporary change, such as an extra
+        replica, is in effect.
         """
         if self.temporary_changes:
             return set()
         nodes = self.cache.nodes
-        coming = any(name not in nodes or not nodes[name].ready for name in self._add)
-        return self._retire & self._busy() if coming else self._retire
+        adds_nodes = any(name not in nodes or not nodes[name].ready for name in self._add)
+        return self._retire & self._busy() if adds_nodes else self._retire
 
     def cap(self, facts: Workloads) -> None:
-        """Set the cap on pod starts from the number of pods that the plan moves.
+        """Set the limit on concurrent pod starts from the number of pods that the plan moves.
 
-        This happens once a run, because pods that have moved already still count.
+        The limit is set once per run, so that it does not shrink as pods are moved.
         """
         if self._capped:
             return

@@ -1,14 +1,13 @@
-"""Change workloads for the time of a move, so that their budgets let pods go, and revert that.
+"""Temporarily changes workloads and PDBs so that pods can be moved, and reverts the changes.
 
-scale: one replica more, Ready; then the old pod is the one that goes when it is taken back (a
-ReplicaSet), or is evicted within the room that it makes (a StatefulSet). restart: the Deployment's
-own rolling update, where pods cannot be released one by one. always-allow: the budget lets pods go
-that are not healthy anyway.
+- scale: Adds a replica and waits until it is Ready. A ReplicaSet is then scaled back down in a way
+  that deletes the old pod. A StatefulSet's pod is evicted instead.
+- restart: Triggers a rolling update of a Deployment whose pods cannot be detached individually.
+- always-allow: Lets a PDB allow the eviction of unhealthy pods.
 
-Only the changes that the approved plan names are made. Each is marked on the object, so that
-whoever resumes finds it; it is reverted when its node is empty, and when the step fails or the run
-is aborted. If a mark does not say what was there before, nothing is guessed: the run stops for a
-person.
+Only changes in the approved plan are made. Each is recorded in a marker on the object, so that a
+resumed run can find it. A change is reverted when the node is drained, the step fails or the run is
+aborted. If the marker has lost the original value, pawl stops the run instead of guessing.
 """
 
 from __future__ import annotations
@@ -24,28 +23,30 @@ from pawl.ports.kube import Pod
 from pawl.ports.temporary_changes import TemporaryChange
 
 ENDS_ITS_OWN = ("Deployment", "ReplicaSet")
-"""Kinds that end a chosen pod when there is one too many."""
+"""Kinds for which pawl can choose the pod that a scale-down deletes."""
 REMEDIES = {
-    "scale": "see that it has as many replicas as it should (pawl had added one)",
-    "restart": "see that its rolling update ends (it goes on by itself)",
-    "always-allow": "set its unhealthyPodEvictionPolicy to what it should be (pawl had set "
-    "AlwaysAllow)",
+    "scale": "restore its replica count (pawl added one replica)",
+    "restart": "check that its rolling update completes (it continues without pawl)",
+    "always-allow": "restore its unhealthyPodEvictionPolicy (pawl set it to AlwaysAllow)",
 }
-"""What a person must put right, where pawl no longer knows how."""
+"""The manual fix for each type of temporary change that pawl can no longer revert."""
 
 
 class DrainChanges:
-    """What one drain has loosened, or found loosened."""
+    """The temporary changes that one drain has made or is reusing."""
 
     def __init__(self, ctx: Context, node: str) -> None:
         self.ctx, self.node = ctx, node
         self._using: set[str] = set()
 
     async def why_not_evict(self, p: Pod, own: WorkloadDrain) -> str:
-        """Return why the pod must not be evicted now; "" if it may be."""
+        """Apply the planned temporary changes for a pod, and return why it must not be evicted now.
+
+        Return "" if the pod may be evicted.
+        """
         if own.method == "surge-restart" and self._planned("restart", own):
             return await self._restart(p, own)
-        # With one replica more the budget allows one, and the facts ask for none any more.
+        # After a scale-up the PDB allows a disruption, so the planner no longer requests one.
         if self._planned("scale", own) and (
             "scale" in own.resolutions or ("scale", own.workload) in await self._known() or p.victim
         ):
@@ -56,79 +57,84 @@ class DrainChanges:
         return ""
 
     def let_go(self) -> None:
-        """Stop using the changes of this drain.
+        """Mark this drain's temporary changes as no longer needed by it.
 
-        A drain that begins again counts its own. Changes that nobody uses are reverted at the end
-        of the next drain.
+        A retried drain registers its changes again. Unused changes are reverted when the next drain
+        ends.
         """
         self.ctx.drains.in_use.subtract(self._using)
         self._using = set()
 
     async def end(self) -> None:
-        """Give back what nobody uses any more: also what a process that died had loosened."""
-        mine = self._using
+        """Revert the temporary changes that no drain needs, including those of a crashed
+        process."""
+        used_here = self._using
         self.let_go()
-        if mine or self.ctx.plan.temporary_changes:
+        if used_here or self.ctx.plan.temporary_changes:
             async with self.ctx.drains.changes_lock:
                 await revert_changes(self.ctx)
-                for what, name in [k for k in await self._known() if k[1] in mine]:
+                for what, name in [k for k in await self._known() if k[1] in used_here]:
                     if self.ctx.drains.in_use[name] <= 0:
                         (await self._known()).pop((what, name))
                         self.ctx.pause(lost(what, name), by="pawl")
 
-    # -- each way ----------------------------------------------------------------------------
+    # -- types of change ---------------------------------------------------------------------
 
     async def _restart(self, p: Pod, own: WorkloadDrain) -> str:
         name = own.object
         await self._lend("restart", p.namespace, name)
         why = await self.ctx.tools.temporary_changes.rolled_out(p.namespace, name)
-        return f"pod {p.namespace}/{p.name} is replaced by a rolling update; {why or 'it ends'}"
+        status = why or "waiting for the pod to terminate"
+        return f"pod {p.namespace}/{p.name} is being replaced by a rolling update; {status}"
 
     async def _scale(self, p: Pod, own: WorkloadDrain) -> str:
         name, pod = own.object, f"pod {p.namespace}/{p.name}"
         kube, temporary_changes = self.ctx.tools.kube, self.ctx.tools.temporary_changes
-        now = await kube.replica_status(p.namespace, name)
-        if p.victim and now.ready > now.wanted:
-            return f"{pod} is the one too many: its controller ends it"
-        lent = await self._lend("scale", p.namespace, name)
-        more = int(lent.previous) + 1
-        now = await kube.replica_status(p.namespace, name)
-        if now.ready < more:
-            pending = f"; {now.pending}" if now.pending else ""
-            return f"{pod} stays until one replica more is Ready: {now.ready} of {more}{pending}"
+        status = await kube.replica_status(p.namespace, name)
+        if p.victim and status.ready > status.wanted:
+            return f"{pod} is being deleted by its controller after a scale-down"
+        change = await self._lend("scale", p.namespace, name)
+        scaled_replicas = int(change.previous) + 1
+        status = await kube.replica_status(p.namespace, name)
+        if status.ready < scaled_replicas:
+            pending = f"; {status.pending}" if status.pending else ""
+            ready = f"{status.ready} of {scaled_replicas} are Ready{pending}"
+            return f"{pod} is waiting for an extra replica: {ready}"
         if not name.startswith(tuple(f"{kind}/" for kind in ENDS_ITS_OWN)):
             return ""
         allowed = await kube.allowances(p)
-        if full := next((b for b, left in allowed.items() if left < 1), ""):
-            return f"{pod}: budget {full} allows nothing yet, with {now.ready} Ready pods"
+        if exhausted := next((b for b, left in allowed.items() if left < 1), ""):
+            return (
+                f"{pod}: PDB {exhausted} allows no disruption yet, with {status.ready} Ready pods"
+            )
         async with self.ctx.drains.changes_lock:
-            if ("scale", lent.name) not in await self._known():
+            if ("scale", change.name) not in await self._known():
                 return f"{pod}: the extra replica was used for a pod of another node"
-            lent = await self._marked(("scale", lent.name))
+            change = await self._marked(("scale", change.name))
             async with self.ctx.effect("choose", f"{p.namespace}/{p.name}", on_host=False):
                 await temporary_changes.choose(p, self.ctx.owner)
-            await give_back(self.ctx, lent)
-        return f"{pod} is the one too many: its controller ends it"
+            await give_back(self.ctx, change)
+        return f"{pod} is being deleted by its controller after a scale-down"
 
-    # -- changes_lock -----------------------------------------------------------------------------
+    # -- applying changes and reading their markers ------------------------------------------
 
     def _planned(self, what: str, own: WorkloadDrain) -> bool:
-        wanted = PlannedChange(what=what, workload=own.workload)  # type: ignore[arg-type]
-        return wanted in self.ctx.plan.temporary_changes
+        change = PlannedChange(what=what, workload=own.workload)  # type: ignore[arg-type]
+        return change in self.ctx.plan.temporary_changes
 
     async def _lend(self, what: str, namespace: str, name: str) -> TemporaryChange:
-        """Make the change unless it is made already; return its mark."""
+        """Apply a temporary change unless it is already in effect, and return its marker."""
         key = (what, f"{namespace}/{name}")
         if key[1] not in self._using:
             self._using.add(key[1])
             self.ctx.drains.in_use[key[1]] += 1
         temporary_changes, owner = self.ctx.tools.temporary_changes, self.ctx.owner
         async with self.ctx.drains.changes_lock:
-            held = await self._known()
-            if key in held:
-                return held[key]
-            if other := next((w for w, name in held if name == key[1]), ""):
-                raise StepFailed(f"{key[1]} is marked {other} by pawl already.")
+            active = await self._known()
+            if key in active:
+                return active[key]
+            if other := next((w for w, name in active if name == key[1]), ""):
+                raise StepFailed(f"{key[1]} already has another temporary change by pawl: {other}.")
             async with self.ctx.effect(what, key[1], on_host=False):
                 match what:
                     case "scale":
@@ -139,8 +145,8 @@ class DrainChanges:
                         await temporary_changes.allow_unhealthy(
                             namespace, name.partition("/")[2], owner
                         )
-            held[key] = await self._marked(key)
-            return held[key]
+            active[key] = await self._marked(key)
+            return active[key]
 
     async def _known(self) -> dict[ChangeKey, TemporaryChange]:
         drains = self.ctx.drains
@@ -149,7 +155,8 @@ class DrainChanges:
         return drains.temporary_changes
 
     async def _marked(self, key: ChangeKey) -> TemporaryChange:
-        """Read the mark of a change; raise `Unclassifiable` if it is gone or damaged."""
+        """Read the marker of a temporary change. Raise `Unclassifiable` if it is missing or
+        invalid."""
         found = _by_key(await own_marks.temporary_changes(self.ctx)).get(key)
         if found is None or (key[0] == "scale" and not found.previous.isdecimal()):
             raise Unclassifiable(lost(*key))
@@ -161,15 +168,16 @@ def _by_key(lent: tuple[TemporaryChange, ...]) -> dict[ChangeKey, TemporaryChang
 
 
 def lost(what: str, name: str) -> str:
-    """Return what to do about a change whose mark is gone or says nothing."""
+    """Return the error message for a temporary change whose marker is missing or invalid."""
     return (
-        f"pawl's mark ({TEMPORARY_CHANGE}: {what}) on {name} was taken away or changed by somebody "
-        "else, so what stood there before is not known, and pawl sets nothing back there. Find out "
-        f"who writes its labels and stop that, {REMEDIES[what]}, then: pawl resume."
+        f"pawl cannot revert its temporary change to {name}: another client removed or modified "
+        f"the marker ({TEMPORARY_CHANGE}: {what}), so the original value is unknown. Stop the "
+        f"client that rewrites the object's labels, {REMEDIES[what]}, then run `pawl resume`."
     )
 
 
 async def give_back(ctx: Context, lent: TemporaryChange) -> None:
+    """Revert one temporary change and record that in the journal."""
     async with ctx.effect(f"give-back-{lent.what}", lent.name, on_host=False):
         await ctx.tools.temporary_changes.revert(lent)
     if ctx.drains.temporary_changes is not None:
@@ -177,10 +185,18 @@ async def give_back(ctx: Context, lent: TemporaryChange) -> None:
 
 
 async def revert_changes(ctx: Context, *, all_of_it: bool = False) -> list[str]:
-    """Give everything back that pawl has loosened and that no drain of this process uses."""
-    told = []
-    for lent in await own_marks.temporary_changes(ctx):
-        if all_of_it or ctx.drains.in_use[lent.name] <= 0:
-            await give_back(ctx, lent)
-            told.append(f"{lent.name} is as it was before.")
-    return told
+    """Revert the temporary changes that no drain of this process needs.
+
+    Args:
+        ctx: The context of the running step.
+        all_of_it: Whether to also revert changes that are in use.
+
+    Returns:
+        One message per reverted change.
+    """
+    messages = []
+    for change in await own_marks.temporary_changes(ctx):
+        if all_of_it or ctx.drains.in_use[change.name] <= 0:
+            await give_back(ctx, change)
+            messages.append(f"The temporary change to {change.name} was reverted.")
+    return messages

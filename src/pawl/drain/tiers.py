@@ -1,9 +1,9 @@
-"""Which tier of a node's pods may leave now: the lowest, once what left before it is whole again.
+"""Advances a drain from one tier of workloads to the next.
 
-    tier 0 leaves ──> Ready again ──> settles, where tier 1 depends on it ──> tier 1 leaves ──> ...
+    tier 0 moves ──> Ready again ──> settles, if tier 1 depends on it ──> tier 1 moves ──> ...
 
-What settles is a provider: once whole, it stays Ready for `policy.pace.settle` before its consumers
-follow, however many tiers are between them. That time runs while others of its tier still leave.
+A dependency must stay Ready for `policy.pace.settle` before its clients move, regardless of how
+many tiers are between them. That time runs while other workloads of the same tier are moving.
 """
 
 from __future__ import annotations
@@ -15,12 +15,16 @@ from pawl.engine.context import Context
 from pawl.ports.kube import Pod, ReplicaStatus
 
 COUNTED = ("ReplicaSet/", "StatefulSet/")
-"""Owners whose Ready pods can be counted."""
+"""Prefixes of the owners whose Ready pods can be counted."""
 
 
 class Tiers:
-    """`is_moving`: whether a pod of (namespace, owner) that left is on its way still. `comes_back`:
-    the node takes pods again afterwards, and those that have no other wait for it."""
+    """Tracks which tier of a node's pods may move.
+
+    Args:
+        is_moving: Returns whether a (namespace, owner) still has a replacement pod starting.
+        comes_back: Whether the node is uncordoned after the drain, so that pods may wait for it.
+    """
 
     def __init__(
         self,
@@ -32,35 +36,35 @@ class Tiers:
         self.ctx, self.order, self.is_moving = ctx, order, is_moving
         self.comes_back = comes_back
         self.now = -1
-        """The tier whose turn it is, and all below it."""
+        """The highest tier whose pods may move."""
         self.settled = 0.0
-        """Seconds in which nothing happened but a provider staying Ready."""
+        """The total seconds spent only waiting for dependencies to stay Ready."""
         self.settling: tuple[float, float] | None = None
-        """Since when, and until when, that lasts."""
+        """The start and end time of the current wait for a dependency to stay Ready."""
         self._leaving: dict[tuple[str, str], tuple[str, int]] = {}
-        """(namespace, owner) of the tier that leaves -> its workload, and Ready pods before."""
+        """(namespace, owner) in the current tier -> (workload, Ready pods before the move)."""
         self._leavers: set[str] = set()
-        """Their workloads."""
+        """The workloads in the current tier."""
         self._whole: dict[str, float] = {}
-        """Workload that has left -> since when it is whole again."""
+        """Moved workload -> the time at which its replacement pods were all Ready."""
 
     async def why_not(self, pods: list[Pod]) -> str:
-        """Return why the next tier must still wait; "" if its turn has come.
+        """Advance to the next tier if possible. Return why it must wait, or "" if pods may move.
 
-        Pods that are ending hold nobody up if their successors can be counted, nor do those that
-        are left to complete. Neither does a pod whose eviction waits for its operator: a storage
-        operator opens its PDB only after the pods that use its volumes have left.
+        Three kinds of pod do not delay the next tier: terminating pods whose replacements can be
+        counted, pods that run to completion, and pods whose eviction waits for an operator. A
+        storage operator opens its PDB only after the pods that use its volumes have left.
         """
-        held = [
+        blocking = [
             p
             for p in pods
             if not (p.terminating and p.controller.startswith(COUNTED))
             and not self.order.completes(p)
             and not (self.order.waits_for_operator(p) and self.order.of(p).tier <= self.now)
         ]
-        tier = min((self.order.of(p).tier for p in held), default=self.now)
+        tier = min((self.order.of(p).tier for p in blocking), default=self.now)
         if tier <= self.now:
-            await self._not_whole(self._providers_that_left(held))
+            await self._not_whole(self._providers_that_left(blocking))
             return ""
         unready = await self._not_whole(self._leavers)
         if unready:
@@ -72,28 +76,29 @@ class Tiers:
         return ""
 
     def _providers_that_left(self, held: list[Pod]) -> set[str]:
-        """Return the workloads of this tier whose pods have all left while their clients stay."""
+        """Return the workloads of the current tier that have left the node before their clients."""
         found = [self.order.of(p) for p in held]
-        needed = {provider for own in found for provider in own.providers}
-        return (self._leavers & needed) - {own.workload for own in found}
+        needed = {provider for settings in found for provider in settings.providers}
+        return (self._leavers & needed) - {settings.workload for settings in found}
 
     async def _not_whole(self, workloads: set[str]) -> str:
-        """Note since when each of these, which have left, is whole again; return why one is not."""
-        waits, reason = set[str](), ""
+        """Record when each moved workload became Ready again. Return why one is not Ready, or
+        ""."""
+        not_ready, reason = set[str](), ""
         for (namespace, owner), (workload, before) in self._leaving.items():
             if workload not in workloads:
                 continue
-            standing = await self.ctx.tools.kube.replica_status(namespace, owner)
-            if self.comes_back and standing.pending:
-                continue  # it waits for the node itself
-            if standing.ready < min(before, standing.wanted) or self.is_moving(namespace, owner):
-                waits.add(workload)
+            status = await self.ctx.tools.kube.replica_status(namespace, owner)
+            if self.comes_back and status.pending:
+                continue  # The pod is Pending until this node is uncordoned.
+            if status.ready < min(before, status.wanted) or self.is_moving(namespace, owner):
+                not_ready.add(workload)
                 reason = reason or (
-                    f"what depends on {namespace}/{owner} waits until it is Ready again: "
-                    f"{of_wanted(standing)}"
+                    f"waiting for {namespace}/{owner} to be Ready before moving its clients: "
+                    f"{of_wanted(status)}"
                 )
         for workload in workloads:
-            if workload in waits:
+            if workload in not_ready:
                 self._whole.pop(workload, None)
             else:
                 self._whole.setdefault(workload, self.ctx.now())
@@ -109,7 +114,10 @@ class Tiers:
         since = self.settling[0] if self.settling else now
         if now < end - 0.001:
             self.settling = (since, end)
-            return f"what depends on {moved[-1]} waits until it has been Ready for {settle:.0f} s"
+            return (
+                f"waiting for {moved[-1]} to stay Ready for {settle:.0f} s "
+                "before moving its clients"
+            )
         self.settled += now - since
         return ""
 
@@ -127,6 +135,6 @@ class Tiers:
 
 
 def of_wanted(now: ReplicaStatus) -> str:
-    """Return "2 of 3 are", and which pod has no node."""
+    """Return text such as "2 of 3 are Ready", followed by any unschedulable pod."""
     pending = f"; {now.pending}" if now.pending else ""
-    return f"{now.ready} of {now.wanted} are{pending}"
+    return f"{now.ready} of {now.wanted} are Ready{pending}"

@@ -1,8 +1,7 @@
-"""Keep pods, nodes, budgets and volumes current by watches, and wake waits when they change.
+"""Caches pods, nodes, PDBs and volumes from watches, and wakes waiting tasks when they change.
 
-A wait subscribes to the changes that concern it, reads the cluster itself, and sleeps until one of
-them comes. The watches only say when to look; decisions are made on a fresh reading, so an event
-that comes late or twice does no harm.
+A task subscribes to relevant events, queries the cluster, and sleeps until an event arrives. Events
+only trigger a new query, so a late or duplicate event does no harm.
 """
 
 from __future__ import annotations
@@ -28,14 +27,14 @@ from pawl.ports.watch import (
 )
 
 SETTLES = 0.05
-"""Seconds after the first event in which others of the same cause come."""
+"""Seconds to wait after the first event, so that related events are handled together."""
 RECHECK_UNWATCHED, RECHECK = 1.0, 15.0
-"""Seconds after which a wait looks in any case: without and with a watch that works."""
+"""The maximum seconds between two queries: without a working watch, and with one."""
 Matches = Callable[[Change], bool]
 
 
 class Subscription:
-    """Set by changes that it is about. `clear` before reading, `wait` after."""
+    """Wakes a task on matching watch events. Call `clear` before querying and `wait` afterward."""
 
     def __init__(self, cache: WatchCache, matches: Matches) -> None:
         self._cache, self._matches = cache, matches
@@ -49,21 +48,21 @@ class Subscription:
         self._event = anyio.Event()
 
     def wake_others(self) -> None:
-        """Wake all other waits after a change that no watch reports, such as a free slot."""
+        """Wake all other subscribers after a change that no watch reports, such as a free slot."""
         for subscription in self._cache.subscriptions:
             if subscription is not self:
                 subscription._event.set()
 
     async def wait(self, seconds: float = RECHECK) -> None:
-        """Wait until something has changed since `clear`, or for so many seconds at most."""
-        most = min(seconds, RECHECK_UNWATCHED if self._cache.incomplete else RECHECK)
-        with anyio.move_on_after(max(0.01, most)):
+        """Wait until a matching event has arrived since `clear`, or until `seconds` have passed."""
+        timeout = min(seconds, RECHECK_UNWATCHED if self._cache.incomplete else RECHECK)
+        with anyio.move_on_after(max(0.01, timeout)):
             await self._event.wait()
             await anyio.sleep(SETTLES)
 
 
 class WatchCache:
-    """Begins to watch when it is first asked to; `keep` lasts until the run ends."""
+    """The current pods, nodes, PDBs and volumes, from watches that `begin` starts."""
 
     def __init__(self, kube: Kube) -> None:
         self._kube = kube
@@ -71,7 +70,7 @@ class WatchCache:
         self._listeners: list[Callable[[Change], None]] = []
         self._begun = False
         self._told = anyio.Event()
-        """Set once the watch has told anything."""
+        """Set when the first watch event arrives."""
         self._lost: dict[What, str] = {}
         self._listed: set[What] = set()
         self.pods: dict[str, Pod] = {}
@@ -80,7 +79,10 @@ class WatchCache:
         self.volumes: dict[str, WatchedVolume] = {}
 
     async def begin(self, group: TaskGroup) -> None:
-        """Watch from now on. What is read afterwards is read by way of the watches."""
+        """Start the watches if necessary, and wait for the first event.
+
+        Later list requests are served from the watches.
+        """
         if not self._begun:
             self._begun = True
             group.start_soon(self._kube.watch, self.apply)
@@ -88,13 +90,14 @@ class WatchCache:
 
     @property
     def incomplete(self) -> str:
-        """Return why not everything is watched now; "" if it is."""
+        """Why the cache may be out of date, or "" if all watches are working."""
         if len(self._listed) < len(_KEYS):
-            return "the watches have not begun"
+            return "the watches have not started"
         return next(iter(self._lost.values()), "")
 
     @contextmanager
     def subscribe(self, matches: Matches) -> Iterator[Subscription]:
+        """Subscribe to the events that `matches` accepts, for the duration of the context."""
         subscription = Subscription(self, matches)
         self.subscriptions.append(subscription)
         try:
@@ -103,10 +106,11 @@ class WatchCache:
             self.subscriptions.remove(subscription)
 
     def add_listener(self, listener: Callable[[Change], None]) -> None:
-        """Call it with every change, after the cache has it."""
+        """Register a function that is called with every event after the cache is updated."""
         self._listeners.append(listener)
 
     def apply(self, change: Change) -> None:
+        """Update the cache from a watch event, then notify listeners and subscribers."""
         match change:
             case Listed(what=what, items=items):
                 self._listed.add(what)

@@ -1,5 +1,5 @@
-"""Workloads: what runs on the nodes, what depends on what, and how each pod leaves its node.
+"""Plans how and in which order pods move off the nodes that are drained.
 
-objects (the API's own shapes) -> gather -> facts -> graph, tiers, budgets, methods, placement ->
-plan -> views. All of it is pure.
+The planner takes the workloads of a cluster, orders them by dependency, chooses a method for each,
+simulates the scheduler, and predicts the duration. All of it is free of side effects.
 """

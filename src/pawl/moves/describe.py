@@ -1,4 +1,4 @@
-"""Describe a workload for the plan of moves: what it is, how it moves, and what limits it."""
+"""Builds the entry for one workload in a move plan: its properties, method and constraints."""
 
 from __future__ import annotations
 
@@ -15,30 +15,30 @@ from pawl.workloads.surroundings import UNMOVED, Surroundings
 
 
 def described(leaving: Leaving, d: Decision, around: Surroundings, times: Times) -> WorkloadPlan:
-    """Return the workload of a decision as the plan shows it; `times`: what one move takes."""
+    """Build the move plan's entry for a workload from its chosen method and predicted times."""
     key = d.workload
-    c, place = leaving.controllers[key], leaving.places[key]
+    c, position = leaving.controllers[key], leaving.places[key]
     moving = len(leaving.moving[key])
-    goes = d.method not in UNMOVED
-    seconds = times.seconds if goes and moving else 0.0
+    is_moved = d.method not in UNMOVED
+    seconds = times.seconds if is_moved and moving else 0.0
     scaler = around.autoscalers.get(key)
     claims = sorted({*c.claims, *(n for p in leaving.every[key] for n in p.claims)})
     return WorkloadPlan(
         key=key,
         kind=class_of(c),
         operator=operator_of(c),
-        tier=place.tier,
-        tier_name=Tier(place.rank).title,
-        cycle=place.group if len(place.group) > 1 else (),
+        tier=position.tier,
+        tier_name=Tier(position.rank).title,
+        cycle=position.group if len(position.group) > 1 else (),
         replicas=c.replicas,
         ready=sum(p.ready for p in leaving.every[key]),
         moving=moving,
         method=d.method if moving or d.method == "stay" else "stay",
-        why=d.why if moving or d.method == "stay" else "Nothing of it is on the old nodes.",
+        why=d.why if moving or d.method == "stay" else "No pod runs on a node that is drained.",
         at_once=d.at_once,
         seconds=seconds,
         dip=_dip(c, d, moving, seconds),
-        restarts=moving if goes else 0,
+        restarts=moving if is_moved else 0,
         notes=d.notes if moving else (),
         resolutions=d.resolutions,
         strategy=_strategy(c),
@@ -58,7 +58,7 @@ def described(leaving: Leaving, d: Decision, around: Surroundings, times: Times)
 
 
 def _dip(c: Controller, d: Decision, moving: int, seconds: float) -> float:
-    """Return the seconds for which pods are missing, summed over the pods."""
+    """Return the capacity that a workload loses during its move, in pod-seconds."""
     if d.method in ("evict", "operator"):
         return moving * seconds
     if d.method == "surge-restart" and (missing := missing_in_restart(c)):
@@ -79,13 +79,13 @@ def _strategy(c: Controller) -> str:
 
 
 def _zones(c: Controller, claims: Sequence[str], around: Surroundings) -> tuple[str, ...]:
-    """Return the zones to which the workload's volumes bind it."""
-    found: set[str] = set()
+    """Return the zones to which the workload's volumes restrict its pods."""
+    zones: set[str] = set()
     for name in claims:
         claim = around.claims.get(f"{c.namespace}/{name}")
         volume = around.volumes.get(claim.volume) if claim else None
         for term in volume.node_terms if volume else ():
             for e in term.expressions:
                 if e.key.endswith("/zone"):
-                    found.update(e.values)
-    return tuple(sorted(found))
+                    zones.update(e.values)
+    return tuple(sorted(zones))

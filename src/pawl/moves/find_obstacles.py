@@ -1,6 +1,6 @@
-"""Find what keeps a workload from moving: budgets, ties of its pods, operators, webhooks.
+"""Finds obstacles to moving a workload: PDBs, local data, finalizers, operators and webhooks.
 
-Each finding says whether a plain drain would wait for it forever, and what the plan does about it.
+Each obstacle records whether it would block `kubectl drain` forever, and how the plan resolves it.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from pawl.workloads.quantity import size
 from pawl.workloads.surroundings import Method, Surroundings
 
 LARGE_SCRATCH = 10 << 30
-"""Bytes of an emptyDir from which its loss is a person's decision: temporary files and caches are
-given some GiB by habit, where the container's own files are read-only."""
+"""The emptyDir size limit from which data loss needs a waiver. Smaller limits are common for
+temporary files and caches in containers with a read-only root filesystem."""
 SYSTEM_PATHS = ("/dev/", "/etc/", "/lib/", "/proc/", "/run/", "/sys/", "/var/log/", "/var/run/")
 """Host directories that every node has and that hold no application data."""
 JOB_TRACKING = "batch.kubernetes.io/job-tracking"
-"""The Job controller's own finalizer, which it takes away itself."""
+"""The finalizer that the Job controller adds and removes itself."""
 
 
 def of_budget(
@@ -32,9 +32,15 @@ def of_budget(
     around: Surroundings,
     one_more: bool = False,
 ) -> Obstacle | None:
-    """Return the obstacle that a disruption budget is, or None.
+    """Return the obstacle that a PDB causes for a workload, or None.
 
-    `one_more`: there is room for one replica more, in case that helps.
+    Args:
+        c: The workload's controller.
+        r: The analysis of the PDB.
+        method: The method chosen for the workload.
+        every: All pods of the workload.
+        around: The cluster objects that constrain the move.
+        one_more: Whether the cluster and the quota have capacity for an extra replica.
     """
     operator = budget_operator(c, r, every, around)
     all_down = bool(every) and not any(p.ready for p in every)
@@ -82,14 +88,14 @@ def _unhealthy_pods(
     unready = [p for p in every if not p.ready and not p.terminating]
     if r.now > 0 or not unready:
         return None
-    way: Resolution = ""
+    resolution: Resolution = ""
     if not any(p.ready for p in every):
         # The Eviction API ignores PDBs for Pending pods.
         if r.always_allow or not any(p.phase == "Running" for p in unready):
             return None
-        way = "" if method == "decide" else "always-allow"
+        resolution = "" if method == "decide" else "always-allow"
     elif method == "surge" and r.healthy >= r.desired:
-        way = "surge"
+        resolution = "surge"
     elif r.always_allow or not any(p.phase == "Running" or p.waiting for p in unready):
         return None  # the pods may become Ready on another node, or are still starting
     reason = f" ({unready[0].waiting})" if unready[0].waiting else ""
@@ -98,11 +104,11 @@ def _unhealthy_pods(
         subject=f"PodDisruptionBudget {r.budget}",
         workload=c.key,
         forever=True,
-        message=f"allows nothing while {len(unready)} of {len(every)} pods of {c.key} are not "
-        f"Ready{reason}: {r.healthy} are healthy, {r.desired} are needed.",
-        remedy="" if way else "Fix the pods, or relax the PDB for the upgrade.",
-        resolution=way,
-        severity=Severity.WARNING if way else Severity.BLOCKER,
+        message=f"allows no eviction while {len(unready)} of {len(every)} pods of {c.key} are not "
+        f"Ready{reason}: {r.healthy} are healthy and {r.desired} are required.",
+        remedy="" if resolution else "Fix the pods, or relax the PDB for the upgrade.",
+        resolution=resolution,
+        severity=Severity.WARNING if resolution else Severity.BLOCKER,
     )
 
 
@@ -114,19 +120,19 @@ def _resolution(
     around: Surroundings,
     one_more: bool,
 ) -> Resolution:
-    """Return the first way in which the plan can resolve it; "" if a person must decide."""
+    """Return the preferred resolution for a blocking PDB, or "" if it needs manual action."""
     if method == "surge-restart" or (method == "surge" and r.surplus_helps):
-        # The scale that a budget counts by stays what it is while a released pod counts as
-        # healthy, so the budget allows exactly the surplus.
+        # A detached pod still counts as healthy while the expected scale is unchanged, so the PDB
+        # allows exactly as many disruptions as there are surplus pods.
         return "surge"
-    # The primary's own budget opens when another member leads; who is alone has no other. The
-    # operator's StatefulSet need not name it, but a label that stands in a template never moves.
-    led = method == "operator" or not names_primary(c.pod_labels)
-    if led and r.pods == 1 < len(every) and any(p.primary for p in every):
+    # A PDB for the primary opens after a failover, which needs a second member. The StatefulSet may
+    # not reference its operator, but a primary label in the pod template can never fail over.
+    can_fail_over = method == "operator" or not names_primary(c.pod_labels)
+    if can_fail_over and r.pods == 1 < len(every) and any(p.primary for p in every):
         return "operator"
     scaler = around.autoscalers.get(c.key)
-    room = scaler is None or scaler.maximum > max(c.replicas, scaler.minimum)
-    many = c.replicas > 1 or (c.strategy != "Recreate" and c.kind != "StatefulSet")
+    autoscaler_allows = scaler is None or scaler.maximum > max(c.replicas, scaler.minimum)
+    allows_second_pod = c.replicas > 1 or (c.strategy != "Recreate" and c.kind != "StatefulSet")
     own_claims = c.claims or c.claim_templates
     if (
         r.surplus_helps
@@ -134,8 +140,8 @@ def _resolution(
         and one_more
         and c.kind in ("Deployment", "StatefulSet", "ReplicaSet")
         and not own_claims
-        and many
-        and room
+        and allows_second_pod
+        and autoscaler_allows
         and len(r.workloads) == 1
     ):
         return "scale"
@@ -155,20 +161,20 @@ def _remedy(r: Reach) -> str:
 def of_two_budgets(
     moving: Sequence[Pod], around: Surroundings, surging: bool = False
 ) -> Iterable[Obstacle]:
-    """Find pods that several budgets select.
+    """Yield an obstacle if several PDBs select one of the moving pods.
 
-    The Eviction API answers 500 for them even if all is healthy. After a surge, pawl checks both
-    budgets and deletes the old pod.
+    The Eviction API returns 500 for such a pod even if all pods are healthy. After a surge, pawl
+    checks the PDBs itself and deletes the old pod.
     """
     for p in moving:
-        own = around.budgets.of_pod.get(p.key, ())
-        if len(own) > 1:
+        pdbs = around.budgets.of_pod.get(p.key, ())
+        if len(pdbs) > 1:
             yield Obstacle(
                 code="W102",
                 workload=p.owner,
                 forever=True,
-                message=f"pods are selected by {len(own)} disruption budgets "
-                f"({', '.join(own)}): the Eviction API refuses them always.",
+                message=f"has pods that {len(pdbs)} PodDisruptionBudgets select "
+                f"({', '.join(pdbs)}). The Eviction API always rejects such pods.",
                 remedy=""
                 if surging
                 else "Change the selectors so that only one PDB selects these pods.",
@@ -179,25 +185,33 @@ def of_two_budgets(
 
 
 def missing_capacity(c: Controller, every: Sequence[Pod], why: str) -> Obstacle:
-    alone = len(every) <= 1
+    """Return the obstacle for a workload that cannot surge, with `why` as the reason."""
+    single_replica = len(every) <= 1
     return Obstacle(
         code="W113",
         workload=c.key,
-        message=("is down while its pod moves. " if alone else "has fewer pods while it moves. ")
+        message=(
+            "is down while its pod moves. "
+            if single_replica
+            else "has fewer pods during the drain. "
+        )
         + why,
-        remedy="Announce it, or let it surge." if alone else "Nothing to do within its budget.",
-        severity=Severity.WARNING if alone else Severity.INFO,
+        remedy="Announce the downtime, or allow the workload to surge."
+        if single_replica
+        else "No action is needed: the drain respects its PDB.",
+        severity=Severity.WARNING if single_replica else Severity.INFO,
     )
 
 
 def claims_of(c: Controller, pods: Iterable[Pod], around: Surroundings) -> list[Claim]:
+    """Return the existing PersistentVolumeClaims that the workload's template or pods use."""
     names = dict.fromkeys([*c.claims, *(name for p in pods for name in p.claims)])
     found = (around.claims.get(f"{c.namespace}/{n}") for n in names)
     return [f for f in found if f is not None]
 
 
 def of_pods(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
-    """Find what ties the workload's pods, or their data, to the node."""
+    """Yield the obstacles that tie a workload's pods or their data to a node."""
     for rule in _OF_PODS:
         yield from rule(c, moving, around)
 
@@ -208,32 +222,32 @@ def _asks_to_stay(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iter
         yield Obstacle(
             code="W111",
             workload=c.key,
-            message=f"pod {kept.key} carries {kept.kept}: it asks not to be evicted.",
+            message=f"pod {kept.key} opts out of eviction with the annotation {kept.kept}.",
             remedy="Move the pod at a time that suits its owner, or remove the annotation.",
         )
 
 
 def _finalizers(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[Obstacle]:
-    bound = [p for p in moving if set(p.finalizers) - {JOB_TRACKING}]
-    held = next((p for p in bound if p.terminating), None)
-    if held is not None:
+    with_finalizers = [p for p in moving if set(p.finalizers) - {JOB_TRACKING}]
+    stuck = next((p for p in with_finalizers if p.terminating), None)
+    if stuck is not None:
         yield Obstacle(
             code="W110",
-            subject=f"pod {held.key}",
+            subject=f"pod {stuck.key}",
             workload=c.key,
             forever=True,
-            message=f"was deleted and stays: finalizer {', '.join(held.finalizers)}.",
-            remedy="See to the controller that must take the finalizer away.",
+            message=f"is stuck terminating because of finalizer {', '.join(stuck.finalizers)}.",
+            remedy="Check the controller that is responsible for removing the finalizer.",
         )
-    later = next((p for p in bound if not p.terminating), None)
-    if later is not None:
+    running = next((p for p in with_finalizers if not p.terminating), None)
+    if running is not None:
         yield Obstacle(
             code="W110",
-            subject=f"pod {later.key}",
+            subject=f"pod {running.key}",
             workload=c.key,
-            message=f"will stay after its eviction until finalizer "
-            f"{', '.join(later.finalizers)} is taken away.",
-            remedy="Check that its controller runs.",
+            message="will keep terminating after its eviction until finalizer "
+            f"{', '.join(running.finalizers)} is removed.",
+            remedy="Check that the finalizer's controller is running.",
             severity=Severity.WARNING,
         )
 
@@ -244,9 +258,9 @@ def _grace(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterab
         yield Obstacle(
             code="W112",
             workload=c.key,
-            message=f"may take {grace:.0f} s to end (terminationGracePeriodSeconds), a drain "
-            f"waits {around.patience:.0f} s.",
-            remedy="Raise policy.timeouts.eviction above it; pawl never cuts a grace period short.",
+            message=f"may take {grace:.0f} s to terminate (terminationGracePeriodSeconds), but a "
+            f"drain waits only {around.patience:.0f} s.",
+            remedy="Increase policy.timeouts.eviction; pawl never shortens a grace period.",
             severity=Severity.WARNING,
         )
 
@@ -259,8 +273,9 @@ def _claims(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Itera
             code="W107",
             workload=c.key,
             forever=True,
-            message=f"needs the claim {missing[0]}, which is not there: no new pod can start.",
-            remedy="Make the claim, or take the volume out of the template.",
+            message=f"uses the PersistentVolumeClaim {missing[0]}, which does not exist, so a "
+            "replacement pod cannot start.",
+            remedy="Create the claim, or remove the volume from the pod template.",
             severity=Severity.BLOCKER if any(p.ready for p in moving) else Severity.WARNING,
         )
     for claim in claims_of(c, moving, around):
@@ -281,10 +296,10 @@ def _claims(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Itera
                 code="W106",
                 workload=c.key,
                 forever=True,
-                message=f"claim {claim.name} is the local volume {volume.name}: its data stays on "
-                "the old node, and a new pod cannot start anywhere else.",
-                remedy="Move the data (replicate, back up and restore, or a new claim), or keep "
-                "the node.",
+                message=f"claim {claim.name} uses the local volume {volume.name}. Its data stays "
+                "on the old node, and a replacement pod cannot start on any other node.",
+                remedy="Move the data (by replication, backup and restore, or a new claim), or "
+                "keep the node.",
             )
         return
 
@@ -298,8 +313,8 @@ def _scratch(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterable[
         yield Obstacle(
             code="W106",
             workload=c.key,
-            message=f"keeps data in an emptyDir{limit}, which is lost when its pod goes.",
-            remedy="Check that it can be made again, or give it a volume.",
+            message=f"stores data in an emptyDir{limit}, which is lost when the pod is evicted.",
+            remedy="Check that the data can be recreated, or use a persistent volume.",
             severity=Severity.BLOCKER if large else Severity.WARNING,
         )
 
@@ -310,8 +325,8 @@ def _host_paths(c: Controller, moving: Sequence[Pod], around: Surroundings) -> I
         yield Obstacle(
             code="W106",
             workload=c.key,
-            message=f"reads {', '.join(paths)} of its node, which a new node may not have.",
-            remedy="Check that the new node has it, or that it may be empty.",
+            message=f"mounts the hostPath {', '.join(paths)}, which a new node may not have.",
+            remedy="Check that the path exists on new nodes, or that it may be empty.",
             severity=Severity.WARNING,
         )
 
@@ -356,8 +371,8 @@ def _scheduler(c: Controller, moving: Sequence[Pod], _: Surroundings) -> Iterabl
         yield Obstacle(
             code="W120",
             workload=c.key,
-            message=f"is placed by {name}; the simulation knows the default scheduler only.",
-            remedy="Check by hand that it will place it.",
+            message=f"uses the scheduler {name}, but pawl only simulates the default scheduler.",
+            remedy="Check manually that this scheduler can place the pods on the remaining nodes.",
             severity=Severity.WARNING,
         )
 
@@ -375,30 +390,32 @@ _OF_PODS = (
 
 
 def _shape(c: Controller, moving: Sequence[Pod]) -> Shape:
-    """Return the specification of a running pod, else that of the template."""
+    """Return the spec of a running pod, or of the pod template if no pod is moving."""
     return moving[0].shape if moving else c.shape
 
 
 def of_operator(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Iterable[Obstacle]:
-    deciding = [h for h in around.hooks if h.evictions and h.service]
+    """Yield findings for an operator-managed workload: a primary that moves, or an eviction
+    webhook."""
+    eviction_webhooks = [h for h in around.hooks if h.evictions and h.service]
     primaries = [p for p in moving if p.primary]
     if primaries:
         yield Obstacle(
             code="W114",
             workload=c.key,
-            message=f"{primaries[0].key} is the primary: its operator must switch over to a member "
-            "on an open node before it goes.",
-            remedy="Nothing to do: members move first, the primary last.",
+            message=f"{primaries[0].key} is the primary. Its operator must switch over to a member "
+            "on a schedulable node before the pod is evicted.",
+            remedy="No action is needed: replicas move first and the primary moves last.",
             severity=Severity.INFO,
             resolution="operator",
         )
-    if deciding:
+    if eviction_webhooks:
         yield Obstacle(
             code="W115",
             workload=c.key,
-            message=f"webhook {deciding[0].name} is asked before each eviction, and may deny it in "
-            "order to move the pod itself.",
-            remedy="Nothing to do: a denial is waited for, not forced.",
+            message=f"webhook {eviction_webhooks[0].name} is called for each eviction, and may "
+            "deny it in order to move the pod itself.",
+            remedy="No action is needed: pawl retries a denied eviction and never forces it.",
             severity=Severity.WARNING,
             resolution="operator",
         )

@@ -1,11 +1,11 @@
-"""Predict what draining a plan's nodes will need, before the plan is made.
+"""Predicts the obstacles and durations of the node drains in an upgrade, before it is planned.
 
-The plan itself resolves some obstacles, which gives a warning and perhaps a temporary change.
-Others are a person's to decide and refuse the plan, with the ways that are open.
+An obstacle that pawl can resolve produces a warning and possibly a temporary change. Any other
+obstacle blocks the plan until an operator acts.
 
-The scenario is the run's own: one node after the other. If nodes are replaced, each new one is
-there first and all old ones are closed. In place, each takes pods again when it is back, so that
-pods without another place wait for it.
+The prediction drains one node at a time, as a run does. When nodes are replaced, each new node is
+added first and all old nodes are cordoned. In an in-place upgrade each node is uncordoned
+afterward, so pods that fit nowhere else wait for it.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from pawl.model.plan import Target
 
 SAID_ELSEWHERE = frozenset({"W101", "W102", "W109", "W113", "W116", "W119"})
-"""Codes that a check of the state says in its own words (PAWL-W001 to W005), or that are
-no matter of the plan."""
+"""Codes that preflight checks already report as PAWL-W001 to W005, or that do not affect the
+plan."""
 OBSERVED_KINDS = ("Deployment", "StatefulSet", "DaemonSet")
 """The kinds that PAWL-W003 reports. PAWL-W117 reports unhealthy workloads of other kinds."""
 
@@ -46,13 +46,22 @@ class NodeBound(NamedTuple):
 
 
 class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
-    """`budgets`: the verdict on each budget ("namespace/name") that would never allow an eviction;
-    `pods`: on each pod ("namespace/name") of two budgets. `down`: the workloads that miss pods
-    while they move. `drain_seconds`: until each node's pods are Ready elsewhere, and have gone.
-    `unread`: why nothing is known, and then nothing else is. `unread_objects`: single objects
-    that could not be read, and that the forecast leaves out. `unhealthy`: the workloads that have
-    pods that are not Ready, each with the Services that select it. `node_bound`: the workloads
-    whose pods wait for their node."""
+    """The predicted obstacles and durations of the drains in an upgrade.
+
+    Attributes:
+        budgets: The obstacle for each PDB ("namespace/name") that would never allow an eviction.
+        pods: The obstacle for each pod ("namespace/name") that several PDBs select.
+        down: The workloads that lose capacity while they move.
+        drain_seconds: By node, the time until its pods have terminated and their replacements are
+            Ready.
+        unhealthy: The workloads with pods that are not Ready, each with the Services that select
+            it.
+        node_bound: The workloads whose pods must wait for their own node.
+        others: The remaining obstacles, which become findings of the plan.
+        unread: The resource lists that could not be read. If there are any, all other fields are
+            empty.
+        unread_objects: Individual objects that could not be read and were ignored.
+    """
 
     budgets: dict[str, Obstacle] = {}
     pods: dict[str, Obstacle] = {}
@@ -75,16 +84,16 @@ class DrainForecast(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def nodes_to_drain(state: ClusterState, target: Target) -> tuple[str, ...]:
-    """Return the nodes whose kubelet the target changes."""
+    """Return the nodes whose kubelet version the upgrade changes."""
     if not target.kubernetes or (target.only and "nodes" not in target.only):
         return ()
     goal = Version.parse(target.kubernetes)
-    runs = {n.name: Version.parse(n.kubelet) for n in state.nodes if n.kubelet}
+    versions = {n.name: Version.parse(n.kubelet) for n in state.nodes if n.kubelet}
     return tuple(
         n.name
         for n in state.nodes
-        if (v := runs.get(n.name)) != goal
-        and not (v and stays_ahead(v, goal, runs.values()))
+        if (v := versions.get(n.name)) != goal
+        and not (v and stays_ahead(v, goal, versions.values()))
         and target.pool in ("", state.pool_of(n))
     )
 
@@ -97,9 +106,9 @@ def forecast_drains(
     pace: Pace | None = None,
     patience: float,
 ) -> DrainForecast:
-    """Predict the obstacles and times of draining the nodes that the target changes.
+    """Predict the obstacles and durations of draining the nodes that the upgrade changes.
 
-    `patience`: seconds that a drain waits for one pod (policy.timeouts.eviction).
+    `patience` is the number of seconds that a drain waits for one pod (policy.timeouts.eviction).
     """
     if facts.gaps:
         return DrainForecast(unread=facts.gaps)
@@ -107,22 +116,22 @@ def forecast_drains(
     if not nodes:
         return DrainForecast()
     replaced = target.node_strategy == "replace"
-    made = plan(facts, _scenario(facts, nodes, target), pace=pace, patience=patience)
-    moving = [w for w in made.workloads if w.moving]
+    move_plan = plan(facts, _scenario(facts, nodes, target), pace=pace, patience=patience)
+    moving = [w for w in move_plan.workloads if w.moving]
     budgets: dict[str, Obstacle] = {}
     pods: dict[str, Obstacle] = {}
     unhealthy: dict[str, tuple[str, ...]] = {}
     others = []
-    for o in made.obstacles:
+    for o in move_plan.obstacles:
         if o.code == "W101":
-            worse = budgets.get(o.subject)
-            if worse is None or worse.resolution:
+            previous = budgets.get(o.subject)
+            if previous is None or previous.resolution:
                 budgets[o.subject] = o
         elif o.code == "W102":
             pods.update({p.key: o for p in facts.pods if p.owner == o.workload})
         elif o.code == "W117":
-            behind = made.graph.behind
-            unhealthy[o.workload] = tuple(s for s in behind if o.workload in behind[s])
+            backends = move_plan.graph.behind
+            unhealthy[o.workload] = tuple(s for s in backends if o.workload in backends[s])
             if o.workload.split("/")[1] not in OBSERVED_KINDS:
                 others.append(o)
         elif o.resolution == "always-allow" and not _can_evict_unhealthy_pods(state, target):
@@ -138,7 +147,7 @@ def forecast_drains(
         budgets={k.removeprefix("PodDisruptionBudget "): o for k, o in budgets.items()},
         pods=pods,
         down=frozenset(w.key for w in moving if w.dip > 0 or w.method in ("wait", "decide")),
-        drain_seconds={node: round(w.moving, 1) for w in made.waves for node in w.old},
+        drain_seconds={node: round(w.moving, 1) for w in move_plan.waves for node in w.old},
         unhealthy=unhealthy,
         node_bound={
             o.workload: NodeBound(o.nodes, restarts[o.workload]) for o in others if o.nodes
@@ -164,22 +173,24 @@ def _can_evict_unhealthy_pods(state: ClusterState, target: Target) -> bool:
 def _zones_apart(
     facts: Workloads, state: ClusterState, nodes: Sequence[str], moving: Sequence[WorkloadPlan]
 ) -> Iterator[Obstacle]:
-    """Yield the workloads whose volumes lie in a zone that the next new machine may not be in: its
-    provider is told the pool alone, and theirs lies in several zones."""
+    """Yield an obstacle for each workload with zonal volumes in a node pool that spans zones.
+
+    pawl passes only the pool to the machine provider, so the new node may be in a different zone.
+    """
     pools = {n.name: state.pool_of(n) for n in state.nodes if n.name in nodes}
     zones: dict[str, set[str]] = defaultdict(set)
     for node in facts.nodes:
         if pools.get(node.name, CONTROL_PLANE_POOL) != CONTROL_PLANE_POOL and ZONE in node.labels:
             zones[pools[node.name]].add(node.labels[ZONE])
-    apart = {p.owner for p in facts.pods if len(zones[pools.get(p.node, "")]) > 1}
+    multi_zone_workloads = {p.owner for p in facts.pods if len(zones[pools.get(p.node, "")]) > 1}
     for w in moving:
-        if w.zones and w.key in apart:
+        if w.zones and w.key in multi_zone_workloads:
             yield Obstacle(
                 code="W104",
                 workload=w.key,
-                message=f"has volumes in {' and '.join(w.zones)}, and a new machine of its pool "
-                "may come in another zone.",
-                remedy="Make a pool for each zone, or use --strategy nodes=in-place.",
+                message=f"has volumes in {' and '.join(w.zones)}, but a new node of its pool may "
+                "be created in another zone.",
+                remedy="Create one pool per zone, or use --strategy nodes=in-place.",
             )
 
 
@@ -191,13 +202,13 @@ def unplanned_changes(
 
 
 def _scenario(facts: Workloads, nodes: Sequence[str], target: Target) -> Scenario:
-    there = {n.name for n in facts.nodes}
-    only = [n for n in nodes if n in there]
+    existing = {n.name for n in facts.nodes}
+    only = [n for n in nodes if n in existing]
     if target.node_strategy == "replace":
         return replace_all(facts, version=target.kubernetes, only=only, surge=1)
     old = [n for n in facts.nodes if n.name in only]
-    back = tuple(successor(n, f"{n.name} again") for n in old)
-    return Scenario(old=tuple(n.name for n in old), new=back, surge=1, in_place=True)
+    upgraded = tuple(successor(n, f"{n.name} again") for n in old)
+    return Scenario(old=tuple(n.name for n in old), new=upgraded, surge=1, in_place=True)
 
 
 def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:
@@ -205,7 +216,7 @@ def _changes_for(moving: Sequence[WorkloadPlan]) -> Iterator[PlannedChange]:
         restarts = w.method == "surge-restart"
         if restarts:
             yield PlannedChange(what="restart", workload=w.key)
-        # Where its pods have come to be on several nodes by then, a restart would move too many.
+        # If the pods are spread over several nodes by then, a restart would move too many.
         if restarts or "scale" in w.resolutions:
             yield PlannedChange(what="scale", workload=w.key)
         if "always-allow" in w.resolutions:

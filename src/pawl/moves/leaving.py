@@ -1,4 +1,4 @@
-"""Which pods leave which node in which wave, and in which order: the planner's common ground."""
+"""Groups the pods that must move by workload and wave, as input for the move planner."""
 
 from __future__ import annotations
 
@@ -24,28 +24,30 @@ N = TypeVar("N", bound=_Named)
 
 
 class Leaving:
-    """The pods of a cluster by workload and by wave, with the graph that orders them."""
+    """The pods of a cluster grouped by workload and by wave, with their dependency graph."""
 
     def __init__(self, facts: Workloads, scenario: Scenario) -> None:
         self.facts, self.scenario = facts, scenario
         self.controllers = {c.key: c for c in facts.controllers}
         self.graph = graph_rules.build(facts)
         self.providers = self.graph.providers()
-        in_front: dict[str, list[str]] = defaultdict(list)
+        services_of: dict[str, list[str]] = defaultdict(list)
         for service, workloads in self.graph.behind.items():
             for w in workloads:
-                in_front[w].append(service)
-        tiers = {k: int(tier_of(c, facts.hooks, in_front[k])) for k, c in self.controllers.items()}
+                services_of[w].append(service)
+        tiers = {
+            k: int(tier_of(c, facts.hooks, services_of[k])) for k, c in self.controllers.items()
+        }
         self.places = arrange(self.controllers, self.graph.edges, tiers)
-        """Workload -> its place in the order, in that order."""
+        """Workload -> its position in the move order. The entries are in that order."""
         self.wave_of = {
             name: i for i, (a, b) in enumerate(scenario.waves()) for name in scenario.old[a:b]
         }
-        """Node that goes -> its wave."""
+        """Node to drain -> the index of its wave."""
         self.every: dict[str, list[Pod]] = defaultdict(list)
         """Workload -> all its pods."""
         self.moving: dict[str, list[Pod]] = defaultdict(list)
-        """Workload -> its pods on nodes that go."""
+        """Workload -> its pods on the nodes to drain."""
         for p in facts.pods:
             if p.finished:
                 continue
@@ -53,28 +55,31 @@ class Leaving:
             if p.node in self.wave_of:
                 self.moving[p.owner].append(p)
         self.clients: dict[str, int] = defaultdict(int)
-        """Provider -> pods that connect to it."""
+        """Workload -> the number of client pods that connect to it."""
         for e in self.graph.edges:
             self.clients[e.provider] += len(self.every[e.consumer])
-        at = {key: i for i, key in enumerate(self.places)}
+        index_of = {key: i for i, key in enumerate(self.places)}
         self.waves: list[dict[str, list[Pod]]] = [{} for _ in scenario.waves()]
-        """For each wave: workload -> pods, both in the order in which they leave."""
-        for key in sorted(self.moving, key=at.__getitem__):
+        """For each wave, workload -> pods. Workloads and pods are in move order."""
+        for key in sorted(self.moving, key=index_of.__getitem__):
             for p in sorted(self.moving[key], key=lambda p: (p.primary, -p.ordinal, p.key)):
                 self.waves[self.wave_of[p.node]].setdefault(key, []).append(p)
-        fresh = {n.name for n in scenario.new}
+        new_nodes = {n.name for n in scenario.new}
         self.staying = [
             n.name
             for n in facts.nodes
             if n.name not in self.wave_of
-            and n.name not in fresh
+            and n.name not in new_nodes
             and n.ready
             and not n.unschedulable
         ]
-        """Nodes that take pods from the beginning."""
+        """The nodes that are schedulable from the start and are not drained."""
 
     def surroundings(self, patience: float) -> Surroundings:
-        """Return what limits the pods; `patience`: seconds that a drain waits for one of them."""
+        """Return the cluster objects that constrain pod moves.
+
+        `patience` is the number of seconds that a drain waits for one pod.
+        """
         f = self.facts
         return Surroundings(
             budgets=budget_rules.study(f.budgets, f.pods, self.controllers),

@@ -1,19 +1,18 @@
-"""How each workload moves: the gentlest way that is legal, and what it costs.
+"""Chooses the least disruptive method for moving each workload.
 
-    surge          a new pod is Ready before the old one goes, pod by pod: the pod is released from
-                   its ReplicaSet, which makes another at once, while the old one goes on serving
-                   behind its Service
-    surge-restart  the Deployment's own rolling update, where pods cannot be released one by one;
-                   it deletes pods itself, so no budget is asked
-    evict          the Eviction API; StatefulSets from the highest ordinal down, one at a time
-    operator       as its operator wants it: members first, the primary last
-    wait           until it has completed
-    decide         nothing, before a person has decided
-    stay           it belongs to its node
+    surge          Each pod is detached from its ReplicaSet, which creates a replacement. The old
+                   pod keeps serving behind its Service until the replacement is Ready.
+    surge-restart  A rolling update of the Deployment, if its pods cannot be detached. The
+                   controller deletes the pods itself, so PDBs do not apply.
+    evict          The Eviction API. StatefulSet pods move one at a time, highest ordinal first.
+    operator       For operator-managed pods: replicas move first and the primary moves last.
+    wait           The pod runs to completion.
+    decide         The pod does not move without a manual decision.
+    stay           The pod stays on its node.
 
-Surging is refused where two pods cannot be at once: `Recreate`, `maxSurge: 0`, a volume that one
-node alone may mount, a quota that is used up, or no second place (anti-affinity, host ports,
-spread).
+A workload cannot surge if two of its pods cannot coexist: with `Recreate`, `maxSurge: 0`, a
+single-node volume, an exhausted quota, or no node for a second pod (anti-affinity, host ports,
+topology spread).
 """
 
 from __future__ import annotations
@@ -38,13 +37,15 @@ from pawl.workloads.quantity import share
 from pawl.workloads.surroundings import SURGES, Method, Surroundings
 
 SURGE_SHARE = "25%"
-"""maxSurge and maxUnavailable of a Deployment that names none (apps/v1 defaults)."""
+"""The apps/v1 default for a Deployment's maxSurge and maxUnavailable."""
 SINGLE_NODE = ("ReadWriteOnce", "ReadWriteOncePod")
 
 
 class Decision(Part, frozen=True, kw_only=True):
-    """`at_once`: how many of its pods may be on the way together. `notes` say what cannot be
-    avoided and why a gentler way is not legal."""
+    """The method chosen for moving a workload, and the reason for it.
+
+    `at_once` is the number of pods that may move concurrently. `notes` describe unavoidable impact.
+    """
 
     workload: str
     kind: Class
@@ -64,11 +65,15 @@ def decide(
     no_place: str = "",
     together: bool = True,
 ) -> Decision:
-    """Return how the workload's pods move, and what that costs.
+    """Choose how a workload's pods move, and find the obstacles.
 
-    `moving` are the pods that must leave their nodes, `every` all of the workload's pods.
-    `no_place`: why a second pod finds no node beside the first. `together`: all pods move in one
-    wave, so that a rolling update is right.
+    Args:
+        c: The workload's controller.
+        moving: The pods that must leave their nodes.
+        every: All pods of the workload.
+        around: The cluster objects that constrain the move.
+        no_place: Why a surge pod cannot be scheduled, or "" if it can.
+        together: Whether all pods move in the same wave, which a rolling update requires.
     """
     kind = class_of(c)
     if kind in ("DaemonSet", "static"):
@@ -79,33 +84,33 @@ def decide(
     if kind in ("Job", "CronJob"):
         return _job(c, kind, moving, around, obstacles)
     notes: list[str] = []
-    denied = no_surge(c, kind, moving, around) or no_place
+    surge_problem = no_surge(c, kind, moving, around) or no_place
     method: Method
     if kind == "operator":
         method, why = (
             "operator",
-            f"{operator_of(c)} is its operator's: members first, primary last.",
+            f"An operator manages {operator_of(c)}: replicas move first and the primary last.",
         )
         obstacles += of_operator(c, moving, around)
-    elif denied:
-        method, why = "evict", denied
+    elif surge_problem:
+        method, why = "evict", surge_problem
         if c.kind == "StatefulSet":
-            why = "A StatefulSet's pods have names: one leaves before it can come again."
-    elif not (unfit := _cannot_release(c, moving, around)):
-        method, why = "surge", "Each new pod is Ready before its old one goes."
+            why = "A StatefulSet pod must terminate before its replacement can start."
+    elif not (detach_problem := _cannot_release(c, moving, around)):
+        method, why = "surge", "Each replacement pod is Ready before the old pod is evicted."
     elif c.kind == "Deployment" and not c.paused and together and len(moving) == len(every):
-        method, why = "surge-restart", f"Its own rolling update: {unfit}."
+        method, why = "surge-restart", f"It moves by a rolling update because {detach_problem}."
     else:
-        method, why = "evict", f"Its pods cannot be released one by one: {unfit}."
+        method, why = "evict", f"Its pods cannot be detached for a surge because {detach_problem}."
     surging = method in SURGES
-    one_more = method == "evict" and not no_place and not quota_full(c, around)
+    can_add_replica = method == "evict" and not no_place and not quota_full(c, around)
     resolutions: list[Resolution] = []
-    for r in around.budgets.of(moving):
-        found = of_budget(c, r, method, every, around, one_more)
-        if found is not None:
-            obstacles.append(found)
-            if found.resolution and found.resolution not in resolutions:
-                resolutions.append(found.resolution)
+    for pdb in around.budgets.of(moving):
+        obstacle = of_budget(c, pdb, method, every, around, can_add_replica)
+        if obstacle is not None:
+            obstacles.append(obstacle)
+            if obstacle.resolution and obstacle.resolution not in resolutions:
+                resolutions.append(obstacle.resolution)
     obstacles += of_two_budgets(moving, around, surging)
     obstacles += of_start_order(c, moving, every)
     at_once = _at_once(c, surging, moving, around, resolutions)
@@ -113,14 +118,14 @@ def decide(
         notes.append(_dip(every, at_once))
         obstacles.append(missing_capacity(c, every, why))
     elif method == "surge-restart" and (missing := missing_in_restart(c)):
-        notes.append(f"Its own maxUnavailable lets {missing} of {c.replicas} pods be missing.")
+        notes.append(f"Its maxUnavailable allows {missing} of {c.replicas} pods to be unavailable.")
     if surging and not c.shape.readiness and not c.shape.gates:
         obstacles.append(
             Obstacle(
                 code="W119",
                 workload=c.key,
                 message="has no readiness probe: a new pod counts as Ready as soon as it runs.",
-                remedy="Add a readiness probe, or a minReadySeconds as long as it needs.",
+                remedy="Add a readiness probe, or set minReadySeconds to the pod's startup time.",
                 severity=Severity.INFO,
             )
         )
@@ -140,25 +145,25 @@ def decide(
 
 
 def no_surge(c: Controller, kind: Class, pods: Sequence[Pod], around: Surroundings) -> str:
-    """Return why a second pod cannot start before the first one goes; "" if it can."""
+    """Return why a replacement pod cannot start before the old pod terminates, or "" if it can."""
     if kind not in ("Deployment", "Rollout"):
-        return f"A {c.kind} makes no second pod beside the first."
+        return f"A {c.kind} does not support surging."
     if c.strategy == "Recreate":
-        return "Its strategy is Recreate: the old pod goes before the new one comes."
+        return "Its strategy is Recreate, so the old pod terminates before the new one starts."
     if c.max_surge and share(c.max_surge, c.replicas, up=True) == 0:
-        return f"It allows no surge (maxSurge: {c.max_surge})."
+        return f"It does not allow surging (maxSurge: {c.max_surge})."
     for claim in claims_of(c, pods, around):
         modes = set(claim.modes)
         if modes and modes <= set(SINGLE_NODE):
             return (
-                f"Its claim {claim.name} is {' '.join(claim.modes)}: a second node cannot mount it "
-                "before the first has let go."
+                f"Its claim {claim.name} is {' '.join(claim.modes)}, so a second node cannot mount "
+                "the volume until it is detached from the first."
             )
     return quota_full(c, around)
 
 
 def quota_full(c: Controller, around: Surroundings) -> str:
-    """Return which quota of the namespace leaves no room for one pod more; "" if none."""
+    """Describe a ResourceQuota that prevents one more pod of the workload, or return ""."""
     for quota in around.quotas.get(c.namespace, ()):
         for left, need, what in (
             (quota.pods, 1, "pods"),
@@ -171,10 +176,11 @@ def quota_full(c: Controller, around: Surroundings) -> str:
 
 
 def _cannot_release(c: Controller, moving: Sequence[Pod], around: Surroundings) -> str:
-    """Return why pods cannot be released by removing their template hash; "" if they can."""
+    """Return why pods cannot be detached by removing their template hash label, or "" if they
+    can."""
     label = ROLLOUT_HASH if c.kind == "Rollout" else HASH
     if any(label not in p.labels for p in moving):
-        return f"they carry no {label}"
+        return f"the pods have no {label} label"
     for s in around.services.get(c.namespace, ()):
         by_hash = any(k == label for k, _ in s.selector)
         if by_hash and all(c.pod_labels.get(k, v) == v for k, v in s.selector if k != label):
@@ -185,13 +191,14 @@ def _cannot_release(c: Controller, moving: Sequence[Pod], around: Surroundings) 
     for p in around.policies.get(c.namespace, ()):
         if p.subject.names(label):
             return f"NetworkPolicy {p.name} selects by {label}"
-    for r in around.budgets.of(moving):
-        if r.best == 0 and not r.surplus_helps:
-            return f"PodDisruptionBudget {r.budget} allows nothing however many pods there are"
+    for pdb in around.budgets.of(moving):
+        if pdb.best == 0 and not pdb.surplus_helps:
+            return f"PodDisruptionBudget {pdb.budget} allows no disruption even with extra pods"
     return ""
 
 
 def missing_in_restart(c: Controller) -> int:
+    """Return the number of pods that may be unavailable during a rolling update of the workload."""
     return share(c.max_unavailable or SURGE_SHARE, c.replicas, up=False)
 
 
@@ -206,23 +213,23 @@ def _at_once(
         return max(1, share(c.max_surge or SURGE_SHARE, c.replicas, up=True))
     if c.kind not in ("Deployment", "Rollout", "ReplicaSet", "ReplicationController"):
         return 1
-    own = share(c.max_unavailable or SURGE_SHARE, c.replicas, up=False)
-    allowed = [r.best for r in around.budgets.of(moving) if r.best > 0]
-    most = min([own, *allowed]) if "scale" not in resolutions else 1
-    return max(1, most)
+    max_unavailable = share(c.max_unavailable or SURGE_SHARE, c.replicas, up=False)
+    allowed = [pdb.best for pdb in around.budgets.of(moving) if pdb.best > 0]
+    limit = min([max_unavailable, *allowed]) if "scale" not in resolutions else 1
+    return max(1, limit)
 
 
 def _dip(every: Sequence[Pod], at_once: int) -> str:
     if len(every) <= 1:
-        return "It is down from the end of its pod to the readiness of the next."
-    return f"{min(at_once, len(every))} of {len(every)} pods are missing at a time."
+        return "It is down until the replacement pod is Ready."
+    return f"{min(at_once, len(every))} of {len(every)} pods are unavailable at a time."
 
 
 def _staying(c: Controller, kind: Class) -> Decision:
     why = (
-        "Each node has its own; the new nodes get theirs when they join."
+        "Each node runs its own pod, and new nodes get one when they join."
         if kind == "DaemonSet"
-        else "A file on its node; it goes with the machine."
+        else "It is a static pod, which is defined by a file on its node."
     )
     return Decision(workload=c.key, kind=kind, method="stay", why=why)
 
@@ -234,8 +241,8 @@ def _bare(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Decisio
         return Decision(
             workload=c.key, kind="bare", method="stay", why=why, obstacles=tuple(obstacles)
         )
-    for r in around.budgets.of(moving):
-        if (found := of_budget(c, r, "decide", moving, around)) is not None:
+    for pdb in around.budgets.of(moving):
+        if (found := of_budget(c, pdb, "decide", moving, around)) is not None:
             obstacles.append(found)
     obstacles.append(
         Obstacle(
@@ -252,7 +259,7 @@ def _bare(c: Controller, moving: Sequence[Pod], around: Surroundings) -> Decisio
         workload=c.key,
         kind="bare",
         method="decide",
-        why="Nobody would make it again.",
+        why="No controller would recreate the pod.",
         obstacles=tuple(obstacles),
     )
 
@@ -264,15 +271,15 @@ def _job(
     around: Surroundings,
     obstacles: list[Obstacle],
 ) -> Decision:
-    for r in around.budgets.of(moving):
-        if r.best == 0:
+    for pdb in around.budgets.of(moving):
+        if pdb.best == 0:
             obstacles.append(
                 Obstacle(
                     code="W101",
-                    subject=f"PodDisruptionBudget {r.budget}",
+                    subject=f"PodDisruptionBudget {pdb.budget}",
                     workload=c.key,
                     forever=True,
-                    message=f"never allows an eviction of {c.key}: {r.why}",
+                    message=f"never allows an eviction of {c.key}: {pdb.why}",
                     remedy="",
                     resolution="wait",
                     severity=Severity.WARNING,
@@ -285,9 +292,10 @@ def _job(
             Obstacle(
                 code="W108",
                 workload=c.key,
-                message="counts an eviction as its own failure"
-                + (", and may not fail once (backoffLimit: 0)." if fatal else "."),
-                remedy="Wait for it; or add a podFailurePolicy rule that ignores DisruptionTarget.",
+                message="counts an eviction as a pod failure"
+                + (" and allows no failures (backoffLimit: 0)." if fatal else "."),
+                remedy="Wait for the Job, or add a podFailurePolicy rule that ignores "
+                "DisruptionTarget.",
                 severity=Severity.WARNING,
                 resolution="wait",
             )
@@ -297,8 +305,9 @@ def _job(
             Obstacle(
                 code="W118",
                 workload=c.key,
-                message="has no activeDeadlineSeconds: nobody can say how long it is waited for.",
-                remedy="Wait, or give it a deadline; its node stays closed until it is done.",
+                message="has no activeDeadlineSeconds, so the drain may wait for it indefinitely.",
+                remedy="Wait for the Job, or set a deadline. Its node stays cordoned until it "
+                "finishes.",
                 severity=Severity.WARNING,
             )
         )
@@ -306,9 +315,9 @@ def _job(
         workload=c.key,
         kind=kind,
         method="wait" if moving else "stay",
-        why="It is left to complete; its node takes nothing new meanwhile."
+        why="It runs to completion while its node is cordoned."
         if moving
-        else "Nothing of it runs now.",
+        else "No pod runs on a node that is drained.",
         obstacles=tuple(obstacles),
         resolutions=("wait",) if moving else (),
     )

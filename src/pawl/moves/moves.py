@@ -1,5 +1,4 @@
-"""A plan of moves as data: what each workload is, how it moves, when each pod goes, what is in the
-way."""
+"""The data types of a move plan: workloads, pod moves, waves and obstacles."""
 
 from __future__ import annotations
 
@@ -13,9 +12,13 @@ from pawl.workloads.surroundings import Method
 
 
 class Move(Part, frozen=True, kw_only=True):
-    """One pod's way. `start` counts in seconds from the beginning of its wave, `seconds` is the
-    predicted time until its successor is Ready. `target` is a node on which it fits, not the one
-    that the scheduler will choose."""
+    """The planned move of one pod from the `source` node to another node.
+
+    Attributes:
+        target: A node on which the pod fits. The real scheduler may choose another.
+        start: The start time, in seconds from the beginning of the wave.
+        seconds: The predicted time until the replacement pod is Ready.
+    """
 
     pod: str
     uid: str
@@ -30,8 +33,20 @@ class Move(Part, frozen=True, kw_only=True):
 
 
 class WorkloadPlan(Part, frozen=True, kw_only=True):
-    """What a workload is and how it moves. `dip` is in pod-seconds, `restarts` pod starts that the
-    move causes, `seconds` one pod's time. `tier_name` is its infrastructure tier's."""
+    """The properties of a workload and the plan for moving its pods.
+
+    Attributes:
+        tier: The workload's position in the move order, from 0.
+        tier_name: Its category, such as "ingress and admission".
+        cycle: The workloads in its dependency cycle, if it is in one.
+        moving: The number of its pods on the nodes to drain.
+        at_once: The number of pods that may move concurrently.
+        seconds: The predicted duration of one pod's move.
+        dip: The capacity lost during the move, in pod-seconds.
+        restarts: The number of pod starts that the move causes.
+        apart: The topology keys of its required pod anti-affinity.
+        providers: The workloads that it depends on.
+    """
 
     key: str
     kind: Class
@@ -62,14 +77,19 @@ class WorkloadPlan(Part, frozen=True, kw_only=True):
     spread: tuple[str, ...]
     providers: tuple[str, ...]
     registries: tuple[str, ...] = ()
-    """Where its images come from."""
+    """The registries of its container images."""
     pinned: bool = False
     """Whether its pod template sets `nodeName`, which bypasses the scheduler and the cordon."""
 
 
 class Wave(Part, frozen=True, kw_only=True):
-    """`seconds` from the new machines' start until the old ones can go, of which pods move for
-    `moving`."""
+    """A group of nodes that are drained together.
+
+    Attributes:
+        moving: The predicted seconds for moving the pods.
+        seconds: The predicted total, which adds creating the new nodes and removing the old ones.
+        peak: The highest number of concurrent pod starts.
+    """
 
     old: tuple[str, ...]
     new: tuple[str, ...]
@@ -80,7 +100,7 @@ class Wave(Part, frozen=True, kw_only=True):
 
 
 class MovePlan(Part, frozen=True, kw_only=True):
-    """Workloads in their order, moves in theirs, and everything that stands in the way."""
+    """The result of the move planner: workloads and pod moves in order, and all obstacles."""
 
     workloads: tuple[WorkloadPlan, ...]
     moves: tuple[Move, ...]
@@ -89,7 +109,7 @@ class MovePlan(Part, frozen=True, kw_only=True):
     graph: Graph
     starts_cap: int
     clients: dict[str, int]
-    """Provider -> pods that connect to it."""
+    """Workload -> the number of client pods that connect to it."""
     jobs: tuple[tuple[Job, ...], ...]
     """The moves of each wave, by workload."""
 
@@ -107,5 +127,5 @@ class MovePlan(Part, frozen=True, kw_only=True):
 
     @property
     def forever(self) -> tuple[Obstacle, ...]:
-        """Return the obstacles for which a plain drain would wait forever."""
+        """The obstacles that would block `kubectl drain` forever."""
         return tuple(o for o in self.obstacles if o.forever)

@@ -1,8 +1,8 @@
-"""What stands in the way of a move: one finding each, with its way out.
+"""Obstacles to draining a node, with their finding codes and resolutions.
 
-`forever` means that a plain drain (evict and wait) would never end. The plan resolves what it can,
-in the order of RESOLUTIONS, and each of those is recorded and taken back afterwards; the rest needs
-a person, and refuses the plan until somebody has decided. There is no wait that turns into force.
+The plan resolves the obstacles that it can, and any temporary change is recorded and reverted
+afterward. Other blockers need manual action before the upgrade. pawl never forces an eviction after
+a timeout.
 """
 
 from __future__ import annotations
@@ -16,41 +16,41 @@ from pawl.workloads.facts import Part
 
 Resolution = Literal["surge", "scale", "always-allow", "operator", "retry", "wait", ""]
 RESOLUTIONS: dict[Resolution, str] = {
-    "surge": "a new pod is Ready before the old one goes",
-    "scale": "one replica more for the time of the move, taken back afterwards",
-    "always-allow": "unhealthyPodEvictionPolicy: AlwaysAllow for the time of the move",
-    "operator": "its operator moves it",
+    "surge": "a replacement pod is Ready before the old pod is evicted",
+    "scale": "pawl adds one replica during the drain and removes it afterward",
+    "always-allow": "pawl sets unhealthyPodEvictionPolicy: AlwaysAllow during the drain",
+    "operator": "the workload's operator moves the pod",
     "retry": "pawl cordons the node and retries the eviction until the operator allows it",
-    "wait": "it is waited for",
+    "wait": "pawl waits for the pod to complete",
 }
-"""In the order in which they are considered. All else is a person's to do: its remedy says what."""
+"""The description of each resolution, in order of preference."""
 
 CODES: dict[str, str] = {
-    "W101": "a disruption budget can never allow an eviction",
-    "W102": "two disruption budgets select one pod",
-    "W103": "pods that are not healthy use up a budget",
-    "W104": "a pod fits on no new node",
-    "W105": "a pod without a controller",
-    "W106": "data that stays on the node",
-    "W107": "a claim is not there",
-    "W108": "a job that an eviction would fail",
+    "W101": "a PodDisruptionBudget never allows an eviction",
+    "W102": "several PodDisruptionBudgets select one pod",
+    "W103": "unhealthy pods exhaust a PodDisruptionBudget",
+    "W104": "a pod cannot be scheduled on any remaining node",
+    "W105": "a pod has no controller",
+    "W106": "a pod stores data on its node",
+    "W107": "a PersistentVolumeClaim does not exist",
+    "W108": "an eviction would count as a Job failure",
     "W109": "a webhook's only backend must move",
-    "W110": "a finalizer holds a pod",
-    "W111": "a pod asks not to be evicted",
-    "W112": "a pod may take longer to end than a drain waits",
-    "W113": "a workload dips while it moves",
-    "W114": "an operator decides over its pods",
-    "W115": "a webhook decides over evictions",
-    "W116": "a dependency that names nothing",
-    "W117": "a workload is degraded already",
-    "W118": "a job without an end",
-    "W119": "nothing tells when a new pod serves",
-    "W120": "a scheduler that cannot be simulated",
+    "W110": "a finalizer delays the deletion of a pod",
+    "W111": "a pod opts out of eviction",
+    "W112": "a grace period exceeds the eviction timeout",
+    "W113": "a workload loses capacity during the drain",
+    "W114": "an operator must switch over a primary",
+    "W115": "a webhook can deny evictions",
+    "W116": "a dependency annotation refers to an unknown object",
+    "W117": "a workload is already degraded",
+    "W118": "a Job has no deadline",
+    "W119": "a workload has no readiness probe",
+    "W120": "a workload uses a custom scheduler",
     "W121": "a pod is down until its node is upgraded",
     "W122": "a broken StatefulSet pod keeps later pods from restarting",
 }
 """Codes of `pawl workloads`, each described in docs/workloads.md."""
-DEGRADED_REMEDY = "Fix it, or leave it as it is: the run does not wait for these pods."
+DEGRADED_REMEDY = "Fix the workload, or leave it as it is: the run does not wait for these pods."
 RETRY_REMEDY = (
     "No action is needed. If the operator does not allow the eviction within "
     "policy.timeouts.eviction, the run pauses and names the PDB."
@@ -58,8 +58,14 @@ RETRY_REMEDY = (
 
 
 class Obstacle(Part, frozen=True, kw_only=True):
-    """`subject` is a pod, budget or webhook, else the workload itself. `resolution` is what the
-    plan does about it. `nodes` are the nodes that the workload's pods are bound to."""
+    """A problem that blocks or affects the drain of a workload.
+
+    Attributes:
+        subject: The pod, PDB or webhook concerned. Defaults to the workload.
+        forever: Whether the problem would block `kubectl drain` forever.
+        resolution: How the plan resolves the problem, or "" if it does not.
+        nodes: The nodes that the workload's pods are bound to.
+    """
 
     code: str
     subject: str = ""
@@ -77,12 +83,15 @@ class Obstacle(Part, frozen=True, kw_only=True):
             force_setattr(self, "subject", self.workload)
 
     def finding(self) -> Finding:
-        done = f" The plan resolves it: {RESOLUTIONS[self.resolution]}." if self.resolution else ""
+        """Convert the obstacle to a finding of the upgrade plan."""
+        resolution = (
+            f" The plan resolves it: {RESOLUTIONS[self.resolution]}." if self.resolution else ""
+        )
         return Finding(
             code=f"PAWL-{self.code}",
             severity=self.severity,
             subject=self.subject,
-            message=self.message + done,
+            message=self.message + resolution,
             remedy=self.remedy,
             uid=self.uid,
         )

@@ -1,7 +1,7 @@
-"""The order in which workloads move: infrastructure first, then providers before consumers.
+"""Orders workloads for moving: infrastructure first, and dependencies before their clients.
 
-Workloads that depend on one another in a cycle are one tier. Inside a cycle the weakest edges are
-left out until an order remains; that only orders, it promises nothing.
+Workloads in a dependency cycle share a tier. Within a cycle, the weakest dependencies are dropped
+until the rest can be sorted, so that order is best effort.
 """
 
 from __future__ import annotations
@@ -14,13 +14,20 @@ from pawl.workloads.facts import Part
 from pawl.workloads.graph import Edge
 
 SHARE = 10
-"""Each round removes the weakest tenth of the edges that lie in cycles. Each round searches the
-whole graph, and a hundred workloads that all reach each other have 9,900 edges."""
+"""Each round drops the weakest tenth of the edges in cycles. Dropping one at a time would be slow:
+each round searches the whole graph, and 100 fully connected workloads have 9,900 edges."""
 
 
 class Place(Part, frozen=True, kw_only=True):
-    """Where a workload stands. `tier` counts from 0 over the whole order; `group` is the cycle it
-    is in (just itself without one); `inner` its place inside; `after` whom it waits for."""
+    """The position of a workload in the move order.
+
+    Attributes:
+        rank: Its category, from network infrastructure (0) to monitoring.
+        tier: Its position in the overall order, from 0.
+        inner: Its position within its dependency cycle.
+        group: The workloads in that cycle, or only this workload if there is no cycle.
+        after: The workloads that must move first.
+    """
 
     rank: int
     tier: int
@@ -32,12 +39,15 @@ class Place(Part, frozen=True, kw_only=True):
 def arrange(
     workloads: Iterable[str], edges: Iterable[Edge], ranks: Mapping[str, int]
 ) -> dict[str, Place]:
-    """Return the place of every workload in the order of moves."""
+    """Return the position of every workload, sorted in move order.
+
+    `ranks` is the category of each workload, and `edges` are the dependencies.
+    """
     keys = sorted(workloads)
     known = set(keys)
-    between = [e for e in edges if e.consumer in known and e.provider in known]
+    known_edges = [e for e in edges if e.consumer in known and e.provider in known]
     providers: dict[str, list[str]] = defaultdict(list)
-    for e in between:
+    for e in known_edges:
         providers[e.consumer].append(e.provider)
     groups = components(keys, providers)
     level = levels(groups, providers)
@@ -46,13 +56,13 @@ def arrange(
     inner: dict[str, int] = dict.fromkeys(keys, 0)
     after: dict[str, list[str]] = defaultdict(list)
     inside: dict[tuple[str, ...], list[Edge]] = defaultdict(list)
-    for e in between:
+    for e in known_edges:
         if group_of[e.consumer] is group_of[e.provider]:
             inside[group_of[e.consumer]].append(e)
         else:
             after[e.consumer].append(e.provider)
-    for group, own in inside.items():
-        kept = _acyclic(group, own)
+    for group, cycle_edges in inside.items():
+        kept = _acyclic(group, cycle_edges)
         for e in kept:
             after[e.consumer].append(e.provider)
         below: dict[str, list[str]] = defaultdict(list)

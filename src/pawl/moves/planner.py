@@ -1,8 +1,7 @@
-"""The planner of moves: pure and deterministic, from facts and a scenario.
+"""Plans pod moves for a set of nodes, deterministically and without side effects.
 
-All old nodes are closed before the first move, so a pod that leaves one can only land on a node
-that stays: each pod that must move starts exactly once. With fewer new nodes at a time than old
-ones the moves come in waves, and the order holds inside each wave.
+All old nodes are cordoned before the first move, so each pod moves exactly once. If only some nodes
+are replaced at a time, pods move in waves, and the dependency order applies within each wave.
 """
 
 from __future__ import annotations
@@ -28,47 +27,53 @@ from pawl.workloads.webhooks import DEADLOCK, DEADLOCK_REMEDY, blocks_own_backen
 def plan(
     facts: Workloads, scenario: Scenario, *, pace: Pace | None = None, patience: float = 900.0
 ) -> MovePlan:
-    """Return how, when and in which order each pod leaves the old nodes.
+    """Plan how, when and in which order each pod leaves the old nodes.
 
-    `patience`: seconds that a drain waits for one pod (policy.timeouts.eviction).
+    Args:
+        facts: The workloads and nodes of the cluster.
+        scenario: The nodes to drain and their replacements.
+        pace: Concurrency limits and assumed durations. None selects the defaults.
+        patience: Seconds that a drain waits for one pod (policy.timeouts.eviction).
     """
     pace = pace or Pace()
-    leaving = Leaving(facts, scenario)
-    around = leaving.surroundings(patience)
+    scope = Leaving(facts, scenario)
+    constraints = scope.surroundings(patience)
 
-    def decided(key: str, no_place: str = "") -> Decision:
-        moving = leaving.moving[key]
-        together = len({leaving.wave_of[p.node] for p in moving}) == 1
-        every = leaving.every[key]
-        return decide(leaving.controllers[key], moving, every, around, no_place, together=together)
+    def choose(key: str, no_place: str = "") -> Decision:
+        moving = scope.moving[key]
+        together = len({scope.wave_of[p.node] for p in moving}) == 1
+        all_pods = scope.every[key]
+        return decide(
+            scope.controllers[key], moving, all_pods, constraints, no_place, together=together
+        )
 
-    decisions = {key: decided(key) for key in leaving.places}
-    found = find_places(leaving, decisions, around)
-    for key, why in found.one_at_a_time.items():
-        decisions[key] = decided(key, f"A second pod has no place: {why}")
+    decisions = {key: choose(key) for key in scope.places}
+    placements = find_places(scope, decisions, constraints)
+    for key, why in placements.one_at_a_time.items():
+        decisions[key] = choose(key, f"A surge pod cannot be scheduled: {why}")
     times = {}
     for key, d in decisions.items():
-        moving = leaving.moving[key]
+        moving = scope.moving[key]
         claims = len(moving[0].claims) if moving else 0
-        c, every = leaving.controllers[key], leaving.every[key]
-        times[key] = predicted(c, d.method, every, claims, pace)
-    timetable = Timetable(leaving, decisions, found.nodes, times, pace)
+        c, all_pods = scope.controllers[key], scope.every[key]
+        times[key] = predicted(c, d.method, all_pods, claims, pace)
+    timetable = Timetable(scope, decisions, placements.nodes, times, pace)
     timetable.plan()
     obstacles = [o for d in decisions.values() for o in d.obstacles]
     if scenario.in_place:
-        obstacles += node_bound_obstacles(leaving, decisions, around)
+        obstacles += node_bound_obstacles(scope, decisions, constraints)
     else:
-        obstacles += found.obstacles
-    obstacles += _webhook_deadlocks(leaving, decisions)
-    obstacles += [*_degraded(leaving), *_misnamed(leaving.graph.misnamed)]
+        obstacles += placements.obstacles
+    obstacles += _webhook_deadlocks(scope, decisions)
+    obstacles += [*_degraded(scope), *_misnamed(scope.graph.misnamed)]
     return MovePlan(
-        workloads=tuple(described(leaving, d, around, times[k]) for k, d in decisions.items()),
+        workloads=tuple(described(scope, d, constraints, times[k]) for k, d in decisions.items()),
         moves=tuple(timetable.moves),
         waves=tuple(timetable.waves),
         obstacles=tuple(sorted(dict.fromkeys(obstacles), key=order)),
-        graph=leaving.graph,
+        graph=scope.graph,
         starts_cap=pace.starts(len(timetable.moves)),
-        clients=leaving.clients,
+        clients=scope.clients,
         jobs=tuple(timetable.jobs),
     )
 
@@ -103,16 +108,16 @@ def _degraded(leaving: Leaving) -> Iterable[Obstacle]:
     The pods of a Job need not be Ready, so a Job counts only if none of its pods can run.
     """
     for key, pods in leaving.every.items():
-        sick = [p for p in pods if not p.ready and not p.terminating]
+        unready = [p for p in pods if not p.ready and not p.terminating]
         kind = leaving.controllers[key].kind
-        if not sick or kind == "Pod" or (kind == "Job" and not all(p.waiting for p in pods)):
+        if not unready or kind == "Pod" or (kind == "Job" and not all(p.waiting for p in pods)):
             continue
-        first = sick[0]
+        first = unready[0]
         state = first.waiting or ("not scheduled" if not first.node else "not Ready")
         yield Obstacle(
             code="W117",
             workload=key,
-            message=f"{len(sick)} of {len(pods)} pods are not Ready already "
+            message=f"{len(unready)} of {len(pods)} pods are not Ready before the upgrade "
             f"({first.key}: {state}).",
             remedy=DEGRADED_REMEDY,
             severity=Severity.WARNING,
@@ -120,12 +125,12 @@ def _degraded(leaving: Leaving) -> Iterable[Obstacle]:
 
 
 def _misnamed(annotations: Iterable[str]) -> Iterable[Obstacle]:
-    for said in annotations:
-        workload, _, message = said.partition(" ")
+    for problem in annotations:
+        workload, _, message = problem.partition(" ")
         yield Obstacle(
             code="W116",
             subject=workload,
             message=message,
-            remedy="Correct the annotation: namespace/Kind/name.",
+            remedy="Correct the annotation. Its format is namespace/Kind/name.",
             severity=Severity.WARNING,
         )

@@ -1,9 +1,9 @@
-"""How long one pod's way takes, as predicted.
+"""Predicts how long it takes to move one pod.
 
-    a surge      |-- the successor starts --|-- handover --|-- the old pod ends --|
-    an eviction  |-- the old pod ends --|-- volumes --|-- the successor starts --|
+    surge     |-- replacement starts --|-- handover --|-- old pod terminates --|
+    eviction  |-- old pod terminates --|-- volumes move --|-- replacement starts --|
 
-The start time is a low quartile of the times that the workload's current pods took.
+The startup time is the lower quartile of the startup times of the workload's current pods.
 """
 
 from __future__ import annotations
@@ -15,15 +15,20 @@ from pawl.workloads.facts import Controller, Part, Pod
 from pawl.workloads.surroundings import SURGES, Method
 
 WATCH = 600.0
-"""Longest start-to-Ready that is believed: a Ready condition that flapped later looks longer."""
+"""Longer startup times are ignored, because a Ready condition that flapped later inflates them."""
 DAY = 86_400.0
-"""Longest time that a pod's own settings count for: they may say 292 billion years, after which no
-calendar has a day for the end of the run."""
+"""The cap on durations from a pod spec. The API accepts up to 292 billion years, which would
+overflow the predicted end date of the run."""
 
 
 class Times(Part, frozen=True, kw_only=True):
-    """One move takes `seconds` until its successor is Ready. The old pod stays for `hold` more, and
-    has gone after `gone`, counted from the start."""
+    """The predicted durations of one pod move, in seconds.
+
+    Attributes:
+        seconds: From the start of the move until the replacement pod is Ready.
+        hold: How long the old pod keeps serving after that.
+        gone: From the start of the move until the old pod has terminated.
+    """
 
     seconds: float
     hold: float = 0.0
@@ -33,20 +38,21 @@ class Times(Part, frozen=True, kw_only=True):
 def predicted(
     c: Controller, method: Method, every: Sequence[Pod], claims: int, pace: Pace
 ) -> Times:
-    """Return how long one pod's move takes.
+    """Predict the durations of moving one pod of a workload.
 
-    `every`: the workload's pods. `claims`: volumes of one pod that move with it.
+    `every` is all pods of the workload, and `claims` is the number of volumes that move with one
+    pod.
     """
-    seen = _seen(every)
-    # From a pod's start to Ready its images were pulled, where they had to be.
-    start = seen[len(seen) // 4] if seen else _assumed(c, pace)
-    up = pace.schedule + start + min(c.min_ready, DAY)
-    end = _end(c, pace)
+    observed = _seen(every)
+    # An observed startup time already includes any image pulls.
+    start = observed[len(observed) // 4] if observed else _assumed(c, pace)
+    startup = pace.schedule + start + min(c.min_ready, DAY)
+    termination = _end(c, pace)
     if method in SURGES:
         hold = _hold(c, method, pace)
-        return Times(seconds=up, hold=hold, gone=up + hold + end)
-    down = end + claims * (pace.detach + pace.attach)
-    return Times(seconds=down + up, gone=end)
+        return Times(seconds=startup, hold=hold, gone=startup + hold + termination)
+    before_startup = termination + claims * (pace.detach + pace.attach)
+    return Times(seconds=before_startup + startup, gone=termination)
 
 
 def _seen(every: Sequence[Pod]) -> list[float]:
@@ -60,10 +66,10 @@ def _assumed(c: Controller, pace: Pace) -> float:
 
 
 def _hold(c: Controller, method: Method, pace: Pace) -> float:
-    """Return the handover time; a Deployment's own rolling update has none."""
+    """Return the handover time, which applies only to the surge of a single-replica workload."""
     return pace.handover if method == "surge" and c.replicas == 1 else 0.0
 
 
 def _end(c: Controller, pace: Pace) -> float:
-    """Return how long a pod takes to end; at most its grace period."""
+    """Return the seconds that a pod takes to terminate, at most its grace period."""
     return min(c.shape.grace, DAY, max(c.shape.pre_stop, pace.stop))

@@ -1,4 +1,4 @@
-"""Which nodes go, which take their place, and how many at a time."""
+"""Describes which nodes are drained, which nodes replace them, and how many at a time."""
 
 from __future__ import annotations
 
@@ -16,13 +16,19 @@ _PASSING = (
     marks.CLOSED.key,
     marks.LEAVING.key,
 )
-"""Taints that tell a node's state of the moment; a new node does not inherit them."""
+"""Prefixes of taints that reflect a node's current state. A new node does not inherit them."""
 
 
 class Scenario(Part, frozen=True, kw_only=True):
-    """Old nodes in the order in which they go, each with its successor; `surge` of them in one
-    wave, 0 = all. `canary`: the first wave is one node alone. `in_place`: each successor is the
-    old node itself after its upgrade."""
+    """The nodes to drain and their replacements.
+
+    Attributes:
+        old: The nodes to drain, in order.
+        new: The replacement for each old node.
+        surge: The number of nodes per wave, or 0 for all at once.
+        canary: Whether the first wave is a single node.
+        in_place: Whether each replacement is the old node itself after its upgrade.
+    """
 
     old: tuple[str, ...]
     new: tuple[Node, ...]
@@ -31,7 +37,7 @@ class Scenario(Part, frozen=True, kw_only=True):
     in_place: bool = False
 
     def waves(self) -> list[tuple[int, int]]:
-        """Return each wave as a range of `old` and `new`."""
+        """Return the (start, end) indexes of each wave in `old` and `new`."""
         n = len(self.old)
         size = self.surge or n
         first = 1 if self.canary and n > 1 else min(size, n)
@@ -49,10 +55,10 @@ def replace_all(
     surge: int = 0,
     canary: bool = False,
 ) -> Scenario:
-    """Return a scenario in which each worker gets a successor of the same size and labels.
+    """Return a scenario that replaces each worker with a node of the same size and labels.
 
-    `version`: nodes that run it already stay. `only`: just these nodes. An existing successor is
-    used as it is.
+    Nodes that already run `version` are skipped. If `only` is given, only those nodes are replaced.
+    A replacement node that already exists is used unchanged.
     """
     by_name = {n.name: n for n in facts.nodes}
     old = [
@@ -69,6 +75,7 @@ def replace_all(
 
 
 def successor(node: Node, name: str) -> Node:
+    """Return a Ready, schedulable copy of a node under a new name."""
     labels = {k: name if k == HOSTNAME and v == node.name else v for k, v in node.labels.items()}
     return msgspec.structs.replace(
         node,

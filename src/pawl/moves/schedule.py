@@ -1,11 +1,10 @@
-"""When each move starts under the caps of a pace.
+"""Simulates when each pod move starts under the limits of `policy.pace`.
 
-A move is a pod's way from its old node to Ready on a new one. Moves run side by side under four
-caps: pod starts in flight, pods of one workload at once, clients of one provider that reconnect
-at once, and image pulls from one registry. A workload begins when everything it depends on has
-settled, and a tier of infrastructure when the tiers before it are whole. Among those that may
-begin, the one with the longest way still before it goes first (list scheduling: within 2 - 1/m of
-the best, Graham 1969).
+Moves run concurrently under four limits: pod starts in total, pods per workload, reconnecting
+clients per dependency, and image pulls per registry. A workload starts after its dependencies have
+settled and all earlier categories of workloads are Ready. Among the eligible workloads, the one
+with the longest critical path starts first. This is list scheduling, which is within a factor of 2
+- 1/m of the optimum (Graham, 1969).
 """
 
 from __future__ import annotations
@@ -22,12 +21,19 @@ from pawl.workloads.facts import Part
 
 
 class Job(Times, frozen=True, kw_only=True):
-    """A workload's moves in one wave: `moves` of them, `at_once` together. Each takes a slot of
-    every cap until its successor is Ready.
+    """The pod moves of one workload in one wave.
 
-    `after` are workloads that must be whole before, those of them that are `providers` must have
-    settled too; `rank` is its tier. `providers` are all it connects to. The first `pulls` of its
-    moves pull an image from `registry`, the others find it there."""
+    Each move occupies a slot of every applicable limit until its replacement pod is Ready.
+
+    Attributes:
+        rank: The workload's category. Lower ranks move first.
+        moves: The number of pods to move.
+        at_once: The number of pods that may move concurrently.
+        after: The workloads that must be Ready first. Those that are also in `providers` must have
+            settled.
+        providers: The workloads that this workload connects to.
+        pulls: The number of moves, counted from the first, that pull an image from `registry`.
+    """
 
     workload: str
     rank: int
@@ -40,43 +46,51 @@ class Job(Times, frozen=True, kw_only=True):
 
     @property
     def alone(self) -> float:
-        """Return how long the job takes until its last successor is Ready, if nothing delays it."""
+        """The seconds until the last replacement pod is Ready, if no other workload delays it."""
         return math.ceil(self.moves / self.at_once) * self.seconds
 
 
 class _State:
-    __slots__ = ("done", "flying", "job", "left", "pulls", "queued", "woken")
+    """The progress of one batch in the simulation."""
+
+    __slots__ = ("done", "in_flight", "job", "left", "pulls", "queued", "woken_by")
 
     def __init__(self, job: Job) -> None:
         self.job = job
         self.left = job.moves
         self.pulls = job.pulls
-        self.done = self.flying = 0
+        self.done = self.in_flight = 0
         self.queued = False
-        self.woken = ""
+        self.woken_by = ""
 
 
 class Schedule(Part, frozen=True, kw_only=True):
-    """When each move starts, by workload in the order of its moves, and when all are done."""
+    """The start time of each pod move by workload, and the total duration, in seconds."""
 
     starts: dict[str, tuple[float, ...]]
     seconds: float
     peak: int
-    """The most pod starts in flight at any moment."""
+    """The highest number of concurrent pod starts."""
 
 
 def schedule(jobs: Sequence[Job], pace: Pace, clients: Mapping[str, int], cap: int = 0) -> Schedule:
-    """Simulate the moves under all caps, until the last old pod has ended.
+    """Simulate the pod moves under all limits, until the last old pod has terminated.
 
-    `jobs`: providers first, ranks rising. `cap`: pod starts at once, 0 for the pace's own.
+    Args:
+        jobs: The batches, sorted by rank and with dependencies first.
+        pace: Concurrency limits and assumed durations.
+        clients: The number of client pods of each dependency.
+        cap: The limit on concurrent pod starts, or 0 to derive it from `pace`.
     """
     return _Play(jobs, pace, clients, cap).run()
 
 
 class _Play:
-    """Events in time. A workload that could start but for a cap waits for exactly that cap; when
-    one of its slots becomes free, the most urgent of those who wait is tried, and so on until one
-    has taken it."""
+    """A discrete-event simulation of pod moves.
+
+    A workload that is blocked by a limit waits in that limit's queue. When a slot becomes free, the
+    waiting workloads are tried in order of urgency until one takes it.
+    """
 
     def __init__(
         self, jobs: Sequence[Job], pace: Pace, clients: Mapping[str, int], cap: int
@@ -98,7 +112,7 @@ class _Play:
         self.events: list[tuple[float, int, str, str]] = []
         self.turn = itertools.count()
         self.clock = self.end = 0.0
-        self.flying = self.peak = self.settled = 0
+        self.in_flight = self.peak = self.settled = 0
 
     def run(self) -> Schedule:
         for workload, count in self.waiting.items():
@@ -108,8 +122,8 @@ class _Play:
             self._start_all()
             if not self.events:
                 break
-            self.clock, _, what, workload = heapq.heappop(self.events)
-            match what:
+            self.clock, _, event, workload = heapq.heappop(self.events)
+            match event:
                 case "pulled":
                     self._free(f"pull {self.states[workload].job.registry}")
                 case "end":
@@ -119,15 +133,16 @@ class _Play:
                     self._let(workload, settled=False)
                 case _:
                     self._let(workload, settled=True)
-        assert self.settled == len(self.states), "a move waits for something that never comes"
+        assert self.settled == len(self.states), "a batch is waiting for an event that never occurs"
         return Schedule(
-            starts={w: tuple(own) for w, own in self.starts.items()},
+            starts={w: tuple(starts) for w, starts in self.starts.items()},
             seconds=self.end,
             peak=self.peak,
         )
 
     def _let(self, workload: str, *, settled: bool) -> None:
-        """Start the workloads that waited for this one: clients once it has `settled`."""
+        """Unblock the workloads that wait for this one. Its clients are unblocked once it has
+        `settled`."""
         for other in self.dependents.get(workload, ()):
             if (workload in self.states[other].job.providers) is settled:
                 self.waiting[other] -= 1
@@ -139,14 +154,14 @@ class _Play:
 
     def _offer(self, workload: str, woken: str = "") -> None:
         s = self.states[workload]
-        if s.left and not s.queued and s.flying < s.job.at_once:
-            s.queued, s.woken = True, woken
+        if s.left and not s.queued and s.in_flight < s.job.at_once:
+            s.queued, s.woken_by = True, woken
             heapq.heappush(self.queue, (-self.remaining[workload], workload))
         elif woken:
             self._wake(woken)
 
     def _wake(self, cap: str) -> None:
-        """Try the most urgent workload that waits for a slot of `cap`."""
+        """Enqueue the most urgent workload that is waiting for a slot of the limit `cap`."""
         if self.parked[cap] and self.used[cap] < self.limit[cap]:
             self._offer(heapq.heappop(self.parked[cap])[1], cap)
 
@@ -162,10 +177,10 @@ class _Play:
         return pull if s.pulls and self.used[pull] >= self.limit[pull] else ""
 
     def _start_all(self) -> None:
-        while self.queue and self.flying < self.cap:
+        while self.queue and self.in_flight < self.cap:
             urgency, workload = heapq.heappop(self.queue)
             s = self.states[workload]
-            s.queued, woken = False, s.woken
+            s.queued, woken = False, s.woken_by
             if cap := self._blocked(s):
                 heapq.heappush(self.parked[cap], (urgency, workload))
                 if woken and woken != cap:
@@ -179,9 +194,9 @@ class _Play:
     def _start(self, s: _State) -> None:
         workload = s.job.workload
         s.left -= 1
-        s.flying += 1
-        self.flying += 1
-        self.peak = max(self.peak, self.flying)
+        s.in_flight += 1
+        self.in_flight += 1
+        self.peak = max(self.peak, self.in_flight)
         self.used.update(s.job.providers)
         if s.pulls:
             s.pulls -= 1
@@ -192,9 +207,9 @@ class _Play:
         self._at(s.job.seconds, "end", workload)
 
     def _ended(self, s: _State) -> None:
-        s.flying -= 1
+        s.in_flight -= 1
         s.done += 1
-        self.flying -= 1
+        self.in_flight -= 1
         for p in s.job.providers:
             self._free(p)
         self._offer(s.job.workload)
@@ -204,9 +219,9 @@ class _Play:
 
 
 def _waits(states: Sequence[_State]) -> tuple[dict[str, int], dict[str, list[str]]]:
-    """Return how many workloads each one waits for, and who waits for it.
+    """Return the number of prerequisites of each workload, and the workloads that wait for each.
 
-    A rank waits for every workload of the rank before.
+    Every workload also waits for all workloads of the previous rank.
     """
     here = {s.job.workload for s in states}
     by_rank: dict[int, list[str]] = defaultdict(list)
@@ -227,18 +242,20 @@ def _waits(states: Sequence[_State]) -> tuple[dict[str, int], dict[str, list[str
 
 
 def turns(jobs: Sequence[Job]) -> dict[str, int]:
-    """Return in which turn each workload may begin, from 0: after the turns of all that it waits
-    for. `jobs` as `schedule` has them."""
+    """Return the level of each workload: 0, or one more than the highest level that it waits for.
+
+    `jobs` must be sorted by rank and with dependencies first.
+    """
     waiting, dependents = _waits([_State(j) for j in jobs if j.moves])
-    turn = dict.fromkeys(waiting, 0)
-    for workload in turn:
+    level = dict.fromkeys(waiting, 0)
+    for workload in level:
         for other in dependents.get(workload, ()):
-            turn[other] = max(turn[other], turn[workload] + 1)
-    return turn
+            level[other] = max(level[other], level[workload] + 1)
+    return level
 
 
 def _remaining(jobs: Sequence[Job], dependents: Mapping[str, Iterable[str]]) -> dict[str, float]:
-    """Return the longest time from each workload's start to the end of all that wait for it."""
+    """Return the longest time from each workload's start until all its dependents have moved."""
     left: dict[str, float] = {}
     for j in reversed(jobs):
         after = max((left.get(d, 0.0) for d in dependents.get(j.workload, ())), default=0.0)

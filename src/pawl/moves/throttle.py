@@ -1,14 +1,11 @@
-"""How many pods may be on their way at this moment: caps of the plan, and what the cluster says.
+"""Limits the number of pods that start concurrently during drains.
 
-    a pod starts ──> `starting` ──> its successor is Ready ──> finished
-                       │                                      │
-            never more than `allowed`              trouble-free batches: allowed + 1
-                       │
-       the API asks for less, a start is slow, a provider is busy: allowed / 2
+The limit uses additive increase and multiplicative decrease, between 1 and the plan's maximum. It
+is halved when the API server throttles requests, a pod starts slowly, or a dependency is short of
+CPU. It grows by one after several batches without problems.
 
-Additive increase, multiplicative decrease, between one and the plan's cap. Beside all starts each
-provider has a cap on its clients that reconnect together, and each registry one on pulls. Always:
-starting <= allowed when one begins, and 1 <= allowed <= cap.
+Separate limits apply to the reconnecting clients of each dependency and the image pulls from each
+registry.
 """
 
 from __future__ import annotations
@@ -22,8 +19,13 @@ from pawl.workloads.facts import Part
 
 
 class PodStart(Part, frozen=True, kw_only=True):
-    """A pod on its way. `needs`: what it takes a slot of, beside its workload (providers, pulls).
-    `expected`: seconds from its start to Ready, 0 where nobody knows."""
+    """A replacement pod that is starting.
+
+    Attributes:
+        since: The time at which the move began.
+        expected: The predicted seconds until the pod is Ready, or 0 if unknown.
+        needs: The slots that the pod occupies, for dependencies and registries.
+    """
 
     workload: str
     since: float
@@ -32,7 +34,11 @@ class PodStart(Part, frozen=True, kw_only=True):
 
 
 class Throttle:
-    """One for a run: all drains of it ask here. `pace` says what is slow, and what clean."""
+    """The limit on concurrent pod starts, shared by all drains of a run.
+
+    `cap` is the maximum. `pace` defines when a start counts as slow and how fast the limit
+    recovers.
+    """
 
     def __init__(self, cap: int, pace: Pace) -> None:
         self.cap = max(1, cap)
@@ -41,40 +47,48 @@ class Throttle:
         self.starting: dict[str, PodStart] = {}
         self.peak = 0
         self.why = ""
-        """Why fewer than the plan's starts are allowed now, "" while they are not."""
+        """Why the limit is currently below the maximum, or "" if it is not."""
         self._clean = 0
         self._cut_at = float("-inf")
 
     def why_not(
         self, workload: str, at_once: int, needs: Mapping[str, int], trouble: str = ""
     ) -> str:
-        """Return why no pod of the workload may start now; "" if one may.
+        """Return why no pod of the workload may start now, or "" if one may.
 
-        `needs`: slots by name with their limits. `trouble`: of a provider that must not get new
-        clients.
+        Args:
+            workload: The workload's key.
+            at_once: The number of its pods that may start concurrently.
+            needs: The slots that the pod would occupy, each with its limit.
+            trouble: A problem with one of its dependencies, which blocks the start if set.
         """
         if trouble:
             return trouble
         running = self.starting.values()
         if sum(f.workload == workload for f in running) >= at_once:
-            return f"{at_once} of {workload} are on the way"
+            return f"{workload} has reached its limit of concurrent moves ({at_once})"
         if len(self.starting) >= int(self.allowed):
-            slower = f" ({self.why})" if self.why else ""
-            return f"{counted(len(self.starting), 'pod', 'are')} on the way{slower}"
+            slowdown = f" ({self.why})" if self.why else ""
+            return f"{counted(len(self.starting), 'pod', 'are')} already starting{slowdown}"
         used = Counter(n for f in running for n in f.needs)
-        full = next((n for n, limit in needs.items() if used[n] >= limit), "")
-        return f"as many {full} as may be at once ({used[full]})" if full else ""
+        exhausted = next((n for n, limit in needs.items() if used[n] >= limit), "")
+        return (
+            f"the limit on concurrent {exhausted} is reached ({used[exhausted]})"
+            if exhausted
+            else ""
+        )
 
     def begin(self, key: str, start: PodStart) -> None:
-        """Record that a pod starts to move; `key` is its UID.
+        """Record the start of a pod move, with the pod's UID as `key`.
 
-        Beginning the same pod again after a crash changes nothing.
+        Repeating the call for the same pod, as happens after a crash, has no effect.
         """
         self.starting.setdefault(key, start)
         self.peak = max(self.peak, len(self.starting))
 
     def finish(self, key: str, now: float) -> PodStart | None:
-        """End a move; return it, or None if it was not under way."""
+        """Finish a pod move and adjust the limit. Return the move, or None if it was not in
+        progress."""
         start = self.starting.pop(key, None)
         if start is None:
             return None
@@ -91,7 +105,7 @@ class Throttle:
         return start
 
     def forget(self, keys: Iterable[str]) -> None:
-        """Forget these moves, because their drain has ended."""
+        """Free the slots of these pod moves without adjusting the limit."""
         for key in keys:
             self.starting.pop(key, None)
 

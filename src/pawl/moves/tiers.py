@@ -1,8 +1,8 @@
-"""Cycles and levels of a dependency graph: who must be settled before whom.
+"""Finds the cycles and levels of a dependency graph.
 
-Workloads that depend on one another in a cycle are one group (a strongly connected component). The
-graph of groups has no cycles; a group's level is the longest way down to a group that depends on
-nothing, so every provider has a lower level than its consumers.
+Workloads in a cycle form one group (a strongly connected component), and the graph of groups is
+acyclic. A group's level is the length of its longest chain of dependencies, so every dependency has
+a lower level than its clients.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping
 def components(
     nodes: Iterable[str], providers: Mapping[str, Iterable[str]]
 ) -> list[tuple[str, ...]]:
-    """Return strongly connected components, providers before consumers (Tarjan's algorithm)."""
+    """Return the strongly connected components, dependencies first (Tarjan's algorithm)."""
     index: dict[str, int] = {}
     low: dict[str, int] = {}
     stack: list[str] = []
@@ -54,7 +54,7 @@ def components(
 
 
 def levels(groups: list[tuple[str, ...]], providers: Mapping[str, Iterable[str]]) -> dict[str, int]:
-    """Return the level of every node; `groups` come from `components`, providers first."""
+    """Return the level of every graph node. `groups` are the components, dependencies first."""
     group_of = {member: i for i, group in enumerate(groups) for member in group}
     level: list[int] = []
     for i, group in enumerate(groups):
@@ -66,10 +66,10 @@ def levels(groups: list[tuple[str, ...]], providers: Mapping[str, Iterable[str]]
 def lowered(
     ranks: Mapping[str, int], groups: list[tuple[str, ...]], providers: Mapping[str, Iterable[str]]
 ) -> dict[str, int]:
-    """Return ranks in which nobody waits for a later one.
+    """Lower the ranks so that no workload depends on one with a higher rank.
 
-    A group gets the lowest rank among its members and all that depend on it. Sorted by (rank,
-    level), providers then come first.
+    Each group gets the lowest rank among its members and its dependents. Sorting by (rank, level)
+    then puts dependencies first.
     """
     group_of = {member: i for i, group in enumerate(groups) for member in group}
     rank = [min(ranks[m] for m in group) for group in groups]

@@ -1,4 +1,4 @@
-"""When each pod leaves, wave by wave, and how long each wave takes."""
+"""Predicts the start time of each pod move and the duration of each wave."""
 
 from __future__ import annotations
 
@@ -21,21 +21,22 @@ from pawl.workloads.surroundings import UNMOVED
 
 @dataclass(slots=True)
 class Timetable:
-    """Plans the waves of one scenario, one after the other; then `moves` and `waves` hold them."""
+    """Schedules the waves of a scenario in order. `plan` stores the results in `moves` and
+    `waves`."""
 
     leaving: Leaving
     decisions: Mapping[str, Decision]
     nodes: Mapping[str, str]
-    """Pod that moves -> node of its successor."""
+    """Moving pod -> the node of its replacement."""
     times: Mapping[str, Times]
-    """Workload -> what one of its moves takes."""
+    """Workload -> the predicted durations of one pod move."""
     pace: Pace
     moves: list[Move] = field(default_factory=list)
     waves: list[Wave] = field(default_factory=list)
     jobs: list[tuple[Job, ...]] = field(default_factory=list)
     """For each wave: its moves, by workload."""
     _pulled: set[tuple[str, str]] = field(default_factory=set)
-    """(node, image): what a new node has pulled for an earlier move."""
+    """The (node, image) pairs that were pulled for earlier moves."""
 
     def plan(self) -> None:
         for i in range(len(self.leaving.waves)):
@@ -45,24 +46,31 @@ class Timetable:
     def _plan(self, i: int) -> None:
         a, b = self.leaving.scenario.waves()[i]
         clients, cap = self.leaving.clients, self.pace.starts(len(self.nodes))
-        going = {
-            key: own
+        moving_workloads = {
+            key: moving_pods
             for key, pods in self.leaving.waves[i].items()
             if self.decisions[key].method not in UNMOVED
-            and (own := [p for p in pods if p.key in self.nodes])
+            and (moving_pods := [p for p in pods if p.key in self.nodes])
         }
         known: dict[str, frozenset[str]] = {}
-        jobs = [self._job(key, own, self._after(key, going, known)) for key, own in going.items()]
+        jobs = [
+            self._job(key, moving_pods, self._after(key, moving_workloads, known))
+            for key, moving_pods in moving_workloads.items()
+        ]
         self.jobs.append(tuple(jobs))
-        played = schedule(jobs, self.pace, clients, cap)
-        self.moves += [m for j in jobs for m in self._moves(i, j, going[j.workload], played)]
+        simulated = schedule(jobs, self.pace, clients, cap)
+        self.moves += [
+            m for j in jobs for m in self._moves(i, j, moving_workloads[j.workload], simulated)
+        ]
         old, new = self.leaving.scenario.old[a:b], self.leaving.scenario.new[a:b]
-        there = {n.name for n in self.leaving.facts.nodes}
-        boot = self.pace.boot if any(n.name not in there for n in new) else 0.0
+        existing = {n.name for n in self.leaving.facts.nodes}
+        boot = self.pace.boot if any(n.name not in existing for n in new) else 0.0
         # A node attaches its volumes one at a time, which the schedule does not simulate.
-        volumes = sum(len(p.claims) for own in going.values() for p in own)
+        volumes = sum(
+            len(p.claims) for moving_pods in moving_workloads.values() for p in moving_pods
+        )
         per_node = math.ceil(volumes / max(1, len(self.leaving.staying) + b))
-        moving = max(played.seconds, per_node * self.pace.attach)
+        moving = max(simulated.seconds, per_node * self.pace.attach)
         self.waves.append(
             Wave(
                 old=old,
@@ -70,7 +78,7 @@ class Timetable:
                 moves=sum(j.moves for j in jobs),
                 moving=moving,
                 seconds=boot + self.pace.machine_removal + moving,
-                peak=played.peak,
+                peak=simulated.peak,
             )
         )
 
@@ -94,10 +102,11 @@ class Timetable:
     def _after(
         self, key: str, going: Mapping[str, object], known: dict[str, frozenset[str]]
     ) -> frozenset[str]:
-        """Return the workloads of this wave for which `key` waits.
+        """Return the workloads in this wave that must move before the workload `key`.
 
-        Workloads that do not move in it are followed through. Those of one cycle share a tier and
-        do not wait for each other. Iterative, because chains may be long.
+        Dependencies are followed through workloads that do not move in the wave. Workloads in one
+        cycle share a tier and do not wait for each other. The search is iterative because chains
+        can be long.
         """
         places, work = self.leaving.places, [key]
         while work:

@@ -1,4 +1,4 @@
-"""A plan of moves as text for a person, and as data."""
+"""Formats a move plan as text or as a JSON document for `pawl workloads`."""
 
 from __future__ import annotations
 
@@ -13,17 +13,20 @@ from pawl.moves.obstacles import RESOLUTIONS, Obstacle
 from pawl.workloads.facts import Workloads
 
 EDGES_SHOWN = 40
-COLUMNS = ("tier", "workload", "class", "pods", "moves", "method", "each", "dip", "budget")
+COLUMNS = (
+    "tier", "workload", "class", "pods", "moves", "method", "per pod", "capacity lost", "PDB",
+)  # fmt: skip
 
 
 def short(key: str) -> str:
-    """Return "shop/web" for "shop/Deployment/web", for use beside the kind."""
+    """Drop the kind from a workload key: "shop/Deployment/web" becomes "shop/web"."""
     namespace, _, rest = key.partition("/")
     return f"{namespace}/{rest.partition('/')[2]}"
 
 
 def summary(facts: Workloads, made: MovePlan) -> str:
-    """Return two sentences: what moves and how long that takes, what limits it and its cost."""
+    """Summarize the cluster's workloads, the number of pod moves, their duration and their
+    impact."""
     nodes = sum(len(w.old) for w in made.waves)
     running = sum(w.ready for w in made.workloads)
     first = (
@@ -31,19 +34,18 @@ def summary(facts: Workloads, made: MovePlan) -> str:
         f"{counted(len(facts.nodes), 'node')}, dependencies: {len(made.graph.edges)}."
     )
     if not nodes:
-        return f"{first} No node is to be replaced, so nothing moves."
+        return f"{first} No nodes are replaced, so no pods move."
     waves = f"{len(made.waves)} waves" if len(made.waves) > 1 else "one wave"
     return (
         f"{first}\nReplacing {counted(nodes, 'node')} moves {counted(len(made.moves), 'pod')}, "
-        f"each once, in {waves}: "
-        f"about {duration(made.seconds)}; "
-        f"at most {made.starts_cap} pods start at a time. "
-        f"Missing capacity: {made.dip:.0f} pod-seconds."
+        f"each once, in {waves}. This takes about {duration(made.seconds)}, "
+        f"with at most {made.starts_cap} pods starting at a time. "
+        f"Capacity lost: {made.dip:.0f} pod-seconds."
     )
 
 
 def rows(made: MovePlan) -> list[list[str]]:
-    """One row a workload, in the order of moving."""
+    """Return one table row per workload, in move order."""
     return [
         [
             str(w.tier),
@@ -61,20 +63,22 @@ def rows(made: MovePlan) -> list[list[str]]:
 
 
 def told(obstacles: Iterable[Obstacle]) -> Iterator[str]:
-    """Return the lines on obstacles, each with the plan's way or the remedy; what holds of many
-    objects is said once."""
-    said = []
+    """Yield the text lines for obstacles, each with its resolution or remedy.
+
+    Similar obstacles on many objects are merged into one entry.
+    """
+    entries = []
     for o in obstacles:
         mark = {Severity.BLOCKER: "x", Severity.WARNING: "!", Severity.INFO: "-"}[o.severity]
         resolved = f"resolved: {RESOLUTIONS[o.resolution]}." if o.resolution else ""
         text = "\n    ".join(filter(None, (o.message, resolved, o.remedy)))
-        said.append((f"{mark} PAWL-{o.code} {o.subject}", text))
-    for subject, text in merge_similar(said):
+        entries.append((f"{mark} PAWL-{o.code} {o.subject}", text))
+    for subject, text in merge_similar(entries):
         yield from f"{subject} {text}".split("\n")
 
 
 def edges(made: MovePlan) -> Iterator[str]:
-    """Consumer -> provider, how strong, and the best piece of evidence."""
+    """Yield one line per dependency, with its strength and its strongest evidence."""
     strongest = sorted(made.graph.edges, key=lambda e: (-e.strength, e.consumer, e.provider))
     for e in strongest[:EDGES_SHOWN]:
         best = e.evidence[0]
@@ -88,7 +92,7 @@ def edges(made: MovePlan) -> Iterator[str]:
 
 
 def document(facts: Workloads, made: MovePlan) -> dict[str, object]:
-    """Return what `pawl workloads` tells programs."""
+    """Return the document that `pawl workloads` prints as JSON or YAML."""
     return {
         "complete": facts.complete,
         "unread": facts.unread,
@@ -105,4 +109,5 @@ def document(facts: Workloads, made: MovePlan) -> dict[str, object]:
 
 
 def cycles(workloads: Sequence[WorkloadPlan]) -> list[tuple[str, ...]]:
+    """Return the distinct dependency cycles among the workloads."""
     return list(dict.fromkeys(w.cycle for w in workloads if w.cycle))

@@ -1,1 +1,1 @@
-"""What runs on the nodes, read from the Kubernetes API into small facts."""
+"""A compact model of a cluster's workloads, built from Kubernetes API objects."""

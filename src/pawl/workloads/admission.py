@@ -1,4 +1,4 @@
-"""What keeps a pod off a node whoever else is there: labels and taints."""
+"""Checks a pod's node selector, node affinity and tolerations against a node."""
 
 from __future__ import annotations
 
@@ -18,13 +18,22 @@ DAEMON_TOLERATIONS = tuple(
         ("network-unavailable", "NoSchedule"),
     )
 )
-"""What the DaemonSet controller adds to its pods."""
+"""The tolerations that the DaemonSet controller adds to its pods."""
 
 
 def admits(
     node: Node, shape: Shape, more: Sequence[Toleration] = (), *, taints: bool = True
 ) -> str:
-    """Why the node's labels or taints keep such a pod out, "" where they do not."""
+    """Return why a node's labels or taints exclude a pod, or "" if the pod may run there.
+
+    The reason is phrased to follow a number of nodes, as in "3 have the taint X".
+
+    Args:
+        node: The node to check.
+        shape: The pod's scheduling properties.
+        more: Additional tolerations, such as those of DaemonSet pods.
+        taints: Whether to check taints.
+    """
     for key, value in shape.node_selector:
         if node.labels.get(key) != value:
             return f"lack {key}={value}"

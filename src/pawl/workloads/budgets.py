@@ -1,14 +1,14 @@
-"""What a disruption budget can ever allow, worked out before anybody has to wait for it.
+"""Computes how many disruptions a PodDisruptionBudget (PDB) can ever allow.
 
-The arithmetic is the disruption controller's own (kubernetes, pkg/controller/disruption,
-`getExpectedPodCount`): an integer `minAvailable` counts pods; a percentage and `maxUnavailable`
-count the scale of the pods' controllers, percentages rounded up. So
+The calculation follows the disruption controller (kubernetes, pkg/controller/disruption,
+`getExpectedPodCount`). An integer `minAvailable` is compared with the number of pods. A percentage
+or `maxUnavailable` uses the scale of the pods' controllers, and percentages are rounded up. As a
+result, a PDB never allows a disruption in these cases:
 
-- `maxUnavailable: 0`, `minAvailable: 100%` and `minAvailable` of as many as there are never allow;
-- pods without a controller count for nothing where a scale is asked: the scale is 0, and the
-  controller allows nothing when it expects nothing;
-- pods whose controller has no scale (a Job, a DaemonSet) make the controller give up: it allows
-  nothing at all, not even for the budget's other pods.
+- It sets `maxUnavailable: 0`, `minAvailable: 100%`, or `minAvailable` to the number of pods.
+- It needs a scale, but its pods have no controller, so the expected number of pods is 0.
+- It needs a scale, but one of its pods has a controller without a scale subresource, such as a Job
+  or DaemonSet. This also blocks all other pods that the PDB selects.
 """
 
 from __future__ import annotations
@@ -26,15 +26,21 @@ Cause = Literal["", "all", "no controller", "no scale", "says nothing"]
 
 
 class Reach(Part, frozen=True, kw_only=True):
-    """How far a budget can go. `best`: the most disruptions it allows at once when every pod is
-    healthy, 0 = never any. `now` counts with the pods as they are. `workloads` are its pods'
-    owners. `why` is a sentence, empty when `best` > 0."""
+    """The number of disruptions that a PDB allows, now and when all its pods are healthy.
+
+    Attributes:
+        best: The disruptions allowed when all pods are healthy. 0 means that the PDB never allows
+            one.
+        now: The disruptions allowed with the pods in their current state.
+        workloads: The owners of the selected pods.
+        why: Why the PDB never allows a disruption, or "" if it can allow one.
+    """
 
     budget: str
     best: int
     now: int
     possible: int
-    """Healthy pods when all is well."""
+    """The number of healthy pods when the workloads are fully available."""
     desired: int
     healthy: int
     pods: int
@@ -43,15 +49,16 @@ class Reach(Part, frozen=True, kw_only=True):
     why: str = ""
     always_allow: bool = False
     counts_pods: bool = False
-    """`minAvailable` is an integer, so that one more pod gives one more disruption."""
+    """Whether `minAvailable` is an integer, so that each extra pod allows one more disruption."""
 
     @property
     def surplus_helps(self) -> bool:
-        """Whether one healthy pod too many makes the budget allow one disruption."""
+        """Whether one extra healthy pod would make the PDB allow a disruption."""
         return self.cause == "all" and self.desired <= self.possible
 
 
 def asked(budget: Budget) -> str:
+    """Format the PDB's requirement for a message, such as "maxUnavailable: 0"."""
     if budget.max_unavailable:
         return f"maxUnavailable: {budget.max_unavailable}"
     if budget.min_available:
@@ -60,7 +67,7 @@ def asked(budget: Budget) -> str:
 
 
 def reach(budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Controller]) -> Reach:
-    """`pods` are those that the budget selects."""
+    """Compute the disruptions that a PDB allows, given the pods that it selects."""
     live = [p for p in pods if not p.finished and not p.terminating]
     owners = sorted({p.owner for p in live})
     healthy = sum(p.ready for p in live)
@@ -80,8 +87,8 @@ def reach(budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Control
         if scaleless:
             cause = "no scale"
             why = (
-                f"it selects pods of {scaleless[0].key}, and a {scaleless[0].kind} has no scale to "
-                f"take {asked(budget)} of: the disruption controller gives up and allows nothing."
+                f"it selects pods of {scaleless[0].key}, but {asked(budget)} needs a scale, which "
+                f"a {scaleless[0].kind} does not have. The disruption controller therefore fails."
             )
         expected = sum(c.replicas for c in scaled)
         possible = expected + bare
@@ -92,19 +99,19 @@ def reach(budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Control
         if not cause and live and expected == 0:
             cause = "no controller"
             why = (
-                f"its {len(live)} pods have no controller, so {asked(budget)} is taken of a scale "
-                "of 0, and nothing is allowed; only an integer minAvailable counts bare pods."
+                f"its {len(live)} pods have no controller, so {asked(budget)} is applied to a "
+                "scale of 0. Only an integer minAvailable works for pods without a controller."
             )
     elif live:
         cause = "says nothing"
-        why = "it asks for neither minAvailable nor maxUnavailable, and then allows nothing."
+        why = "it sets neither minAvailable nor maxUnavailable."
     best = 0 if cause or expected <= 0 else max(0, possible - desired)
     if live and best == 0 and not cause:
         cause = "all"
-        why = f"it asks for {desired} of {possible} pods to be healthy ({asked(budget)})."
+        why = f"it requires {desired} of {possible} pods to be healthy ({asked(budget)})."
     if live and budget.sync_failed and not cause:
         best, cause = 0, "no scale"
-        why = f"the disruption controller cannot work it out: {budget.sync_failed}."
+        why = f"the disruption controller cannot compute its status: {budget.sync_failed}."
     return Reach(
         budget=budget.key,
         best=best,
@@ -122,13 +129,14 @@ def reach(budget: Budget, pods: Iterable[Pod], controllers: Mapping[str, Control
 
 
 class Budgets(Part, frozen=True, kw_only=True):
-    """Every budget's reach, and which budgets select which pod."""
+    """The analysis of every PDB, and the PDBs that select each pod."""
 
     reach: dict[str, Reach]
     of_pod: dict[str, tuple[str, ...]]
-    """Pod's key to budgets' keys; pods without a budget are left out."""
+    """Pod key -> the keys of its PDBs. Pods without a PDB are omitted."""
 
     def of(self, pods: Iterable[Pod]) -> tuple[Reach, ...]:
+        """Return the analyses of the PDBs that select any of these pods."""
         keys = {b for p in pods for b in self.of_pod.get(p.key, ())}
         return tuple(self.reach[k] for k in sorted(keys))
 
@@ -136,13 +144,14 @@ class Budgets(Part, frozen=True, kw_only=True):
 def study(
     budgets: Iterable[Budget], pods: Iterable[Pod], controllers: Mapping[str, Controller]
 ) -> Budgets:
+    """Match all PDBs to their pods and analyze each PDB."""
     by_namespace: dict[str, list[Pod]] = defaultdict(list)
     for p in pods:
         by_namespace[p.namespace].append(p)
     found: dict[str, Reach] = {}
     of_pod: dict[str, list[str]] = defaultdict(list)
     for b in budgets:
-        chosen: list[Pod] = []
+        selected: list[Pod] = []
         if b.selector is not None:
             verdicts: dict[int, bool] = {}  # pods of one template share their labels
             for p in by_namespace[b.namespace]:
@@ -150,8 +159,8 @@ def study(
                 if label not in verdicts:
                     verdicts[label] = b.selector.matches(p.labels)
                 if verdicts[label]:
-                    chosen.append(p)
-        found[b.key] = reach(b, chosen, controllers)
-        for p in chosen:
+                    selected.append(p)
+        found[b.key] = reach(b, selected, controllers)
+        for p in selected:
             of_pod[p.key].append(b.key)
     return Budgets(reach=found, of_pod={k: tuple(v) for k, v in of_pod.items()})

@@ -1,9 +1,9 @@
-"""What a workload is: its class, and the tier of the cluster's own infrastructure it belongs to.
+"""Classifies a workload by its type and by its role in the cluster.
 
-The tiers follow what a new pod needs in order to start at all: network, names and volumes first,
-then admission and ingress, then secrets and certificates, then everything else; monitoring last, so
-that it watches the rest move. A rule is whole words in the last part of an image's name, or a
-label: Tempo is monitoring, and Temporal is none.
+Roles determine the move order, starting with the services that a new pod needs: network, DNS and
+storage; then admission and ingress; then secrets and certificates; then applications. Monitoring
+moves last so that it can observe the other moves. Roles are recognized by a label or by whole words
+in an image name, so Tempo counts as monitoring and Temporal does not.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Class = Literal[
 
 
 class Tier(enum.IntEnum):
-    """The order of infrastructure; applications stand before monitoring."""
+    """The role of a workload in the cluster. Lower values move first."""
 
     NETWORK = 0
     ADMISSION = 1
@@ -77,7 +77,7 @@ IMAGES: tuple[tuple[Tier, tuple[str, ...]], ...] = (
         ),
     ),
 )  # fmt: skip
-"""Words of images that tell infrastructure (the projects' own image names, as of 2026)."""
+"""Words in image names that identify infrastructure, from the projects' images as of 2026."""
 
 DNS_LABEL = ("k8s-app", "kube-dns")
 
@@ -86,10 +86,12 @@ STORES = (
     "mongo", "cassandra", "elasticsearch", "opensearch", "kafka", "rabbitmq", "nats", "etcd",
     "zookeeper", "clickhouse", "minio", "cockroachdb", "database", "db", "cache", "queue",
 )  # fmt: skip
-"""`app.kubernetes.io/component` or `name` of what others of the same `part-of` build on."""
+"""Values of `app.kubernetes.io/component` or `name` that identify a data store. Other workloads
+with the same `part-of` label are assumed to depend on it."""
 
 
 def class_of(controller: Controller) -> Class:
+    """Return the class of a workload: its built-in kind, "bare", "static" or "operator"."""
     if controller.kind == BARE:
         return "bare"
     if controller.kind == STATIC:
@@ -102,7 +104,8 @@ def class_of(controller: Controller) -> Class:
 
 
 def operator_of(controller: Controller) -> str:
-    """ "Kind/name" of the custom resource whose operator runs these pods, "" for none."""
+    """Return "Kind/name" of the custom resource that manages the workload, or "" if there is
+    none."""
     if controller.kind not in (*BUILT_IN, BARE, STATIC):
         return f"{controller.kind}/{controller.name}"
     kind = controller.owner.partition("/")[0]
@@ -110,17 +113,17 @@ def operator_of(controller: Controller) -> str:
 
 
 def tier_of(controller: Controller, hooks: Iterable[Hook], services: Iterable[str]) -> Tier:
-    """`services` are the keys of the Services in front of this workload."""
+    """Return the category of a workload. `services` are the keys of the Services that select it."""
     if controller.pod_labels.get(DNS_LABEL[0]) == DNS_LABEL[1]:
         return Tier.NETWORK
-    last = (image.rpartition("/")[2] for image in controller.shape.images)
-    names = [f"-{re.split('[:@]', name)[0].replace('_', '-')}-" for name in last]
-    whole = [image.partition(":")[0].lower() for image in controller.shape.images]
+    basenames = (image.rpartition("/")[2] for image in controller.shape.images)
+    names = [f"-{re.split('[:@]', name)[0].replace('_', '-')}-" for name in basenames]
+    repositories = [image.partition(":")[0].lower() for image in controller.shape.images]
     for tier, words in IMAGES:
         for word in words:
-            if any(f"-{word}-" in n for n in names) or any(f"/{word}/" in w for w in whole):
+            if any(f"-{word}-" in n for n in names) or any(f"/{word}/" in w for w in repositories):
                 return tier
-    own = set(services)
-    if any(h.fails_closed and h.service in own for h in hooks):
+    service_keys = set(services)
+    if any(h.fails_closed and h.service in service_keys for h in hooks):
         return Tier.ADMISSION
     return Tier.APPLICATIONS

@@ -1,7 +1,8 @@
-"""Which DaemonSets a node still lacks: those that belong there and have no Ready pod on it.
+"""Finds the DaemonSets that should run on a node but have no Ready pod there.
 
-A node is Ready when its kubelet is; network, volumes, logs and metrics come by DaemonSets, seconds
-or minutes later. How a DaemonSet does elsewhere tells whose fault it is that it lacks here.
+A node becomes Ready before the DaemonSets for networking, storage, logs and metrics do, sometimes
+by minutes. The state of a DaemonSet on other nodes shows whether the node or the DaemonSet is at
+fault.
 """
 
 from __future__ import annotations
@@ -13,8 +14,15 @@ from pawl.workloads.facts import Controller, Part, Workloads
 
 
 class Lack(Part, frozen=True, kw_only=True):
-    """`daemon` is "namespace/name"; `pod` is its pod there, "" where there is none yet, and `why`
-    what holds that up. `ready` of its pods on `others` other nodes are Ready."""
+    """A DaemonSet that has no Ready pod on a node.
+
+    Attributes:
+        daemon: The DaemonSet, as "namespace/name".
+        pod: Its pod on the node, or "" if none exists yet.
+        why: The waiting reason of that pod's containers.
+        others: The number of its pods on other nodes.
+        ready: How many of those pods are Ready.
+    """
 
     daemon: str
     node: str
@@ -25,23 +33,28 @@ class Lack(Part, frozen=True, kw_only=True):
 
     @property
     def everywhere(self) -> bool:
-        """It is Ready on no other node either: to wait for it is no use."""
+        """Whether the DaemonSet is also not Ready on any other node, so that waiting is
+        pointless."""
         return self.others > 0 and not self.ready
 
     @property
     def only_here(self) -> bool:
-        """It is Ready on all other nodes, so it is this node that is not fit yet."""
+        """Whether the DaemonSet is Ready on all other nodes, which points to this node."""
         return self.others > 0 and self.ready == self.others
 
     def __str__(self) -> str:
         why = f" ({self.why})" if self.why else ""
-        what = f"pod {self.pod} on {self.node} is not Ready{why}" if self.pod else ""
-        what = what or f"{self.node} has no pod of it yet"
-        return f"DaemonSet {self.daemon}: {what}; {self.ready} of {self.others} elsewhere are"
+        problem = f"pod {self.pod} on {self.node} is not Ready{why}" if self.pod else ""
+        problem = problem or f"it has no pod on {self.node} yet"
+        elsewhere = f"{self.ready} of {self.others} pods on other nodes are Ready"
+        return f"DaemonSet {self.daemon}: {problem}; {elsewhere}"
 
 
 def lacking(facts: Workloads, node: str, apart: Collection[str] = ()) -> tuple[Lack, ...]:
-    """`apart`: nodes that tell nothing about others, because they are new too."""
+    """Return the DaemonSets that should run on `node` but have no Ready pod there.
+
+    The nodes in `apart` are not used for comparison, because they are also new.
+    """
     here = next((n for n in facts.nodes if n.name == node), None)
     if here is None:
         return ()
@@ -51,20 +64,20 @@ def lacking(facts: Workloads, node: str, apart: Collection[str] = ()) -> tuple[L
         for c in facts.controllers
         if c.kind == "DaemonSet" and not admits(here, c.shape, DAEMON_TOLERATIONS)
     ]
-    return tuple(lack for c in daemons if (lack := _lack(facts, c, node, others)))
+    return tuple(gap for c in daemons if (gap := _lack(facts, c, node, others)))
 
 
 def _lack(facts: Workloads, c: Controller, node: str, others: Collection[str]) -> Lack | None:
-    own = [p for p in facts.pods if p.owner == c.key and not p.finished]
-    there = [p for p in own if p.node == node]
-    if any(p.ready and not p.terminating for p in there):
+    pods = [p for p in facts.pods if p.owner == c.key and not p.finished]
+    on_node = [p for p in pods if p.node == node]
+    if any(p.ready and not p.terminating for p in on_node):
         return None
-    elsewhere = [p for p in own if p.node in others]
+    elsewhere = [p for p in pods if p.node in others]
     return Lack(
         daemon=f"{c.namespace}/{c.name}",
         node=node,
-        pod=there[0].key if there else "",
-        why=there[0].waiting if there else "",
+        pod=on_node[0].key if on_node else "",
+        why=on_node[0].waiting if on_node else "",
         others=len(elsewhere),
         ready=sum(p.ready for p in elsewhere),
     )

@@ -1,9 +1,9 @@
-"""What was read of the workloads: small immutable facts, shared wherever they repeat.
+"""Small immutable structs that describe the workloads of a cluster.
 
-A cluster has tens of thousands of pods and a few hundred templates, so everything that pods of one
-template have in common is a `Shape`, held once. CPU is in thousandths of a core, memory and disk in
-bytes, durations in seconds, times in seconds since the epoch. A workload's key is
-"namespace/Kind/name", a pod's, service's or claim's "namespace/name".
+A cluster can have tens of thousands of pods but only a few hundred templates, so the pods of one
+template share a single `Shape`. CPU is in millicores, memory and disk are in bytes, and durations
+are in seconds. The key of a workload is "namespace/Kind/name". The key of a pod, Service or claim
+is "namespace/name".
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pawl.model.integers import parse_int
 
 HOSTNAME = "kubernetes.io/hostname"
 CONTROL_PLANE = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
-"""Labels of a node that belongs to the control plane."""
+"""The labels that identify a control plane node."""
 ZONE = "topology.kubernetes.io/zone"
 PRIMARY_LABELS = (
     "cnpg.io/instanceRole",
@@ -27,20 +27,21 @@ PRIMARY_LABELS = (
     "role",
     "mysql.oracle.com/cluster-role",
 )
-"""Labels by which database operators name a group's primary (value primary, master or PRIMARY)."""
+"""The labels with which database operators mark the primary (as primary, master or leader)."""
 
 
 def names_primary(labels: Mapping[str, str]) -> bool:
-    """Return whether these labels are a primary's."""
+    """Return whether the labels mark a pod as a database primary."""
     return any(labels.get(k, "").lower() in ("primary", "master", "leader") for k in PRIMARY_LABELS)
 
 
 class Part(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Base of the facts: frozen, compared by value. Never in a reference cycle, hence gc=False."""
+    """An immutable struct that is compared by value. It is never in a reference cycle, so GC is
+    off."""
 
 
 class Named(Part, frozen=True, kw_only=True):
-    """An object of a namespace."""
+    """A namespaced Kubernetes object."""
 
     namespace: str
     name: str
@@ -51,7 +52,7 @@ class Named(Part, frozen=True, kw_only=True):
 
 
 class Requirement(Part, frozen=True, kw_only=True):
-    """One line of a label or node selector: In, NotIn, Exists, DoesNotExist, Gt, Lt."""
+    """One expression of a label or node selector: In, NotIn, Exists, DoesNotExist, Gt or Lt."""
 
     key: str
     operator: str
@@ -102,26 +103,27 @@ class Selector(Part, frozen=True, kw_only=True):
 
 
 class NodeTerm(Part, frozen=True, kw_only=True):
-    """One alternative of a required node affinity: labels, and `metadata.name` as `fields`."""
+    """One term of a required node affinity. `fields` can only match `metadata.name`."""
 
     expressions: tuple[Requirement, ...] = ()
     fields: tuple[Requirement, ...] = ()
 
     def matches(self, node: Node) -> bool:
-        """Return whether the term selects the node; an empty one selects none (the API's rule)."""
+        """Return whether the term selects the node. As in Kubernetes, an empty term selects no
+        node."""
         if not self.expressions and not self.fields:
             return False
-        own = {"metadata.name": node.name}
+        node_fields = {"metadata.name": node.name}
         return all(e.holds(node.labels) for e in self.expressions) and all(
-            f.holds(own) for f in self.fields
+            f.holds(node_fields) for f in self.fields
         )
 
 
 class PodTerm(Part, frozen=True, kw_only=True, cache_hash=True):
-    """A required (anti-)affinity to other pods, in domains of `key`.
+    """A required pod affinity or anti-affinity term with the topology key `key`.
 
-    `namespaces` are resolved: those that the term names, or the pod's own; `everywhere` when a
-    namespace selector is empty, which selects all of them.
+    `namespaces` is the resolved list, which defaults to the pod's own namespace. `everywhere` is
+    set if an empty namespace selector selects all namespaces.
     """
 
     selector: Selector
@@ -133,8 +135,8 @@ class PodTerm(Part, frozen=True, kw_only=True, cache_hash=True):
 class Spread(Part, frozen=True, kw_only=True, cache_hash=True):
     """A topology spread constraint with DoNotSchedule.
 
-    `honors_taints` is `nodeTaintsPolicy: Honor`. The default, Ignore, counts closed nodes as
-    domains too, which is what makes a half-empty old node hold back the new ones.
+    `honors_taints` is `nodeTaintsPolicy: Honor`. The default, Ignore, counts cordoned nodes as
+    domains, so a partly drained node can block scheduling on the new nodes.
     """
 
     key: str
@@ -161,7 +163,7 @@ class Toleration(Part, frozen=True, kw_only=True):
 
 
 class Shape(Part, frozen=True, kw_only=True, cache_hash=True):
-    """What the pods of one template have in common: what the scheduler asks, and how they end."""
+    """The scheduling and termination properties that the pods of one template share."""
 
     cpu: int = 0
     memory: int = 0
@@ -177,23 +179,26 @@ class Shape(Part, frozen=True, kw_only=True, cache_hash=True):
     scheduler: str = "default-scheduler"
     grace: float = 30.0
     pre_stop: float = 0.0
-    """Seconds that a preStop hook sleeps before a container is asked to end."""
+    """Seconds that a preStop hook sleeps before the container receives its stop signal."""
     readiness: bool = False
     first_probe: float = 0.0
     gates: tuple[str, ...] = ()
     scratch: bool = False
-    """Has an emptyDir on disk, which does not move."""
+    """Whether the pod has a disk-backed emptyDir, whose data is lost on eviction."""
     scratch_limit: int = 0
     host_paths: tuple[str, ...] = ()
     images: tuple[str, ...] = ()
 
 
 class Pod(Named, frozen=True, kw_only=True):
-    """One pod. `owner` is the key of its workload, "" for a bare pod.
+    """A pod, reduced to the fields that the move planner needs.
 
-    `ready_after` is how long it took from its start to Ready, None where it is not Ready.
-    `waiting` is the reason why a container does not run ("CrashLoopBackOff").
-    `kept` names the annotation that asks not to be evicted.
+    Attributes:
+        owner: The key of the pod's workload.
+        waiting: The reason why a container is not running, such as "CrashLoopBackOff".
+        ready_after: The seconds from the pod's start until it was Ready, or None if it is not
+            Ready.
+        kept: The annotation with which the pod opts out of eviction, or "".
     """
 
     uid: str = ""
@@ -217,7 +222,7 @@ class Pod(Named, frozen=True, kw_only=True):
 
     @property
     def ordinal(self) -> int:
-        """A StatefulSet's pod's number, -1 for others."""
+        """The ordinal of a StatefulSet pod, or -1 if the name does not end in a number."""
         number = parse_int(self.name.rpartition("-")[2])
         return -1 if number is None else number
 
@@ -227,21 +232,24 @@ class Pod(Named, frozen=True, kw_only=True):
 
 
 class Text(Part, frozen=True, kw_only=True):
-    """A value in a template that may name a Service, and where it stands ("env REDIS of app")."""
+    """A value in a pod template that may refer to a Service, and its location ("env REDIS of
+    app")."""
 
     where: str
     value: str
     waits: bool = False
-    """It belongs to an init container, which holds the pod back until it is content."""
+    """Whether the value belongs to an init container, which must finish before the pod starts."""
 
 
 class Controller(Part, frozen=True, kw_only=True):
-    """An object that makes pods: its kind, its template, and how it changes them.
+    """A workload controller, with its pod template and update strategy.
 
-    `owner` is "Kind/name" of the object that made it (a CronJob, or an operator's resource).
-    `pinned` is `spec.nodeName` in the template. `configs` are the ConfigMaps that it reads, each
-    with the key that it takes, "" for all of them. `suspended`: it makes no pods now (a Job that is
-    over makes none either).
+    Attributes:
+        configs: The (ConfigMap, key) pairs that the template reads. The key "" means all keys.
+        pinned: The value of `spec.nodeName` in the template.
+        suspended: Whether the controller currently creates no pods, which includes a finished Job.
+        owner: "Kind/name" of the object that owns the controller, such as a CronJob or a custom
+            resource.
     """
 
     kind: str
@@ -290,7 +298,7 @@ class Budget(Named, frozen=True, kw_only=True):
 
 
 class Autoscaler(Named, frozen=True, kw_only=True):
-    """A HorizontalPodAutoscaler: whose replicas it sets, and between what."""
+    """A HorizontalPodAutoscaler, with the key of its target workload and its replica range."""
 
     target: str
     minimum: int = 1
@@ -306,10 +314,10 @@ class Claim(Named, frozen=True, kw_only=True):
 
 
 class Volume(Part, frozen=True, kw_only=True):
-    """A PersistentVolume: where it can be reached from, and who attaches it.
+    """A PersistentVolume, with its node affinity and CSI driver.
 
-    `local` is a `local` or `hostPath` volume, whose data stays on its node. `driver` is the CSI
-    driver, "" where nothing is attached (NFS).
+    `local` is set for a `local` or `hostPath` volume, whose data stays on its node. `driver` is ""
+    for a volume that is not a CSI volume, such as NFS.
     """
 
     name: str
@@ -324,7 +332,7 @@ class StorageClass(Part, frozen=True, kw_only=True):
 
 
 class Service(Named, frozen=True, kw_only=True):
-    """`selector` is () for one without, whose backends are outside or made by hand."""
+    """A Service. `selector` is empty if its endpoints are external or managed manually."""
 
     selector: tuple[tuple[str, str], ...] = ()
     ports: tuple[int, ...] = ()
@@ -334,14 +342,16 @@ class Service(Named, frozen=True, kw_only=True):
 
 
 class Peer(Part, frozen=True, kw_only=True):
-    """Pods that a policy lets through. `namespaces` None: the policy's own."""
+    """The pods that a NetworkPolicy rule allows. If `namespaces` is None, the policy's namespace
+    applies."""
 
     pods: Selector
     namespaces: Selector | None = None
 
 
 class Policy(Named, frozen=True, kw_only=True):
-    """A NetworkPolicy: its subject may reach `egress` and be reached from `ingress`."""
+    """A NetworkPolicy that lets the `subject` pods connect to `egress` and accept `ingress`
+    peers."""
 
     subject: Selector
     egress: tuple[Peer, ...] = ()
@@ -349,7 +359,8 @@ class Policy(Named, frozen=True, kw_only=True):
 
 
 class Mention(Part, frozen=True, kw_only=True):
-    """A Service that a text names. `how` is address, host or word, from strong to weak."""
+    """A reference to a Service in a text value. `how` is, from strong to weak: address, host or
+    word."""
 
     service: str
     how: Literal["address", "host", "word"]
@@ -357,14 +368,14 @@ class Mention(Part, frozen=True, kw_only=True):
 
 
 class ConfigText(Named, frozen=True, kw_only=True):
-    """The Services that the values of a ConfigMap name; the values themselves are not kept."""
+    """The Services that a ConfigMap refers to. The ConfigMap's values are not stored."""
 
     mentions: tuple[tuple[str, Mention], ...] = ()
-    """(key of the ConfigMap, what it names)."""
+    """Pairs of a ConfigMap key and a Service that its value refers to."""
 
 
 class FluxUnit(Part, frozen=True, kw_only=True):
-    """A Flux Kustomization or HelmRelease and the units that it waits for ("namespace/name")."""
+    """A Flux Kustomization or HelmRelease, with its `dependsOn` entries as "namespace/name"."""
 
     kind: str
     namespace: str
@@ -373,10 +384,14 @@ class FluxUnit(Part, frozen=True, kw_only=True):
 
 
 class Hook(Part, frozen=True, kw_only=True):
-    """An admission webhook with a Service of the cluster as its backend.
+    """An admission webhook and the Service that backs it.
 
-    `evictions`: its rules match the creation of `pods/eviction`, so it decides over drains.
-    `namespaces` and `objects` are its two selectors. `conditional`: it has matchConditions.
+    Attributes:
+        pods: Whether its rules match the creation of pods.
+        evictions: Whether its rules match `pods/eviction`, so that it can deny evictions.
+        namespaces: Its namespaceSelector.
+        objects: Its objectSelector.
+        conditional: Whether it has matchConditions.
     """
 
     name: str
@@ -390,7 +405,8 @@ class Hook(Part, frozen=True, kw_only=True):
 
 
 class Quota(Named, frozen=True, kw_only=True):
-    """What a ResourceQuota leaves free of pods, CPU and memory requests; None where no limit."""
+    """The pods, CPU and memory that remain available under a ResourceQuota. None means
+    unlimited."""
 
     pods: int | None = None
     cpu: int | None = None
@@ -415,7 +431,7 @@ class Node(Part, frozen=True, kw_only=True):
 
 
 class Workloads(msgspec.Struct, frozen=True, kw_only=True):
-    """All facts of one reading. What was not read is named in `unread`."""
+    """A snapshot of a cluster's workloads. `unread` lists the sources that could not be read."""
 
     nodes: tuple[Node, ...] = ()
     pods: tuple[Pod, ...] = ()
@@ -433,10 +449,10 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
     hooks: tuple[Hook, ...] = ()
     quotas: tuple[Quota, ...] = ()
     unattached: tuple[str, ...] = ()
-    """CSI drivers that attach nothing (`attachRequired: false`)."""
+    """The CSI drivers that do not attach volumes (`attachRequired: false`)."""
     unread: tuple[Unread, ...] = ()
     unread_in: dict[str, str] = {}
-    """Source that was not read -> its namespace, where it is one object of a namespace."""
+    """Unreadable source -> its namespace, for sources that are a single namespaced object."""
 
     @property
     def complete(self) -> bool:
@@ -444,5 +460,6 @@ class Workloads(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def gaps(self) -> tuple[Unread, ...]:
-        """Return what was not read and may concern any namespace: a list, or a node."""
+        """The unreadable sources that can affect any namespace: whole lists and cluster-scoped
+        objects."""
         return tuple(u for u in self.unread if u.source not in self.unread_in)

@@ -1,9 +1,9 @@
-"""From the API's objects to facts, page by page: nothing of an object is kept but its facts.
+"""Builds the workload snapshot from pages of API objects, without retaining the objects.
 
-Kinds are added in the order of `PARTS`: what later kinds refer to comes first (namespaces before
-selectors over them, Services before the texts that name them, controllers before their pods). The
-reader of a live cluster and the reader of manifests use the same gatherer. What an object says by
-itself is in `reading`; here is what takes several (owners, shared shapes, counts).
+Kinds must be added in the order of `PARTS`, so that referenced objects come first: namespaces
+before their selectors, Services before the values that refer to them, and controllers before their
+pods. This module handles the data that spans several objects: owners, shared pod shapes and replica
+counts.
 """
 
 from __future__ import annotations
@@ -71,26 +71,27 @@ PARTS: dict[str, type[Any]] = {
     "Pod": PodPart,
     "ConfigMap": o.ConfigMapPart,
 }
-"""Every kind that is read, and the parts of it."""
+"""The struct into which each collected kind is decoded."""
 
 STATIC = "Static"
-"""The kind of a static pod's workload: a file on its node, no object of the API."""
+"""The placeholder kind for the workload of a static pod, which has no controller in the API."""
 BARE = "Pod"
 KEPT = (
     ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
     ("karpenter.sh/do-not-disrupt", "true"),
     ("karpenter.sh/do-not-evict", "true"),
 )
-NEW_NODE, BELIEVED = 60.0, 15.0
-"""A pod that started so soon after its node was Ready has waited for that node's network and
-kube-proxy: of the seconds until it was Ready, no more than `BELIEVED` are taken for its own."""
+NEW_NODE_SECONDS, MAX_EARLY_STARTUP_SECONDS = 60.0, 15.0
+"""A pod that started within `NEW_NODE_SECONDS` of its node becoming Ready also waited for the
+node's network and kube-proxy, so its startup time is capped at `MAX_EARLY_STARTUP_SECONDS`."""
 _INT32 = 2**31 - 1
 _MIRROR = "kubernetes.io/config.mirror"
 _KEPT_ANNOTATIONS = ("pawl.dev/", "argocd.argoproj.io/", "meta.helm.sh/release-name")
 
 
 class Gatherer:
-    """Add kinds in the order of `PARTS`, then take `facts`."""
+    """Collects API objects into a workload snapshot. Add kinds in the order of `PARTS`, then call
+    `facts`."""
 
     def __init__(self) -> None:
         self._namespaces: dict[str, dict[str, str]] = {}
@@ -119,7 +120,7 @@ class Gatherer:
         self._shapes: dict[Shape, Shape] = {}
         self._labels: dict[tuple[tuple[str, str], ...], dict[str, str]] = {}
 
-    # -- the way in --------------------------------------------------------------------------
+    # -- adding objects ----------------------------------------------------------------------
 
     def add(self, kind: str, items: Iterable[Any]) -> None:
         """Add objects of one kind, decoded as `PARTS[kind]`.
@@ -183,12 +184,14 @@ class Gatherer:
                     self._controller(kind, item.metadata, item.spec, item.status)
 
     def unread(self, source: str, why: str, namespace: str = "") -> None:
-        """Note what was not read; `namespace` where it is one object of a namespace."""
+        """Record a source that could not be read. Set `namespace` if it is one namespaced
+        object."""
         self._unread.append(Unread(source=source, why=why))
         if namespace:
             self._unread_in[source] = namespace
 
     def facts(self) -> Workloads:
+        """Return the snapshot of all objects added so far."""
         return Workloads(
             nodes=tuple(
                 msgspec.structs.replace(n, attachable=self._limits.get(n.name, ()))
@@ -216,7 +219,8 @@ class Gatherer:
         )
 
     def _counted_of(self, controller: Controller) -> Controller:
-        """Workloads that are known by their pods alone have as many replicas as pods."""
+        """Set the replica count of a workload that has no controller object to its number of
+        pods."""
         count = self._counted.get(controller.key)
         return controller if count is None else msgspec.structs.replace(controller, replicas=count)
 
@@ -226,11 +230,11 @@ class Gatherer:
             self._index = Services(self._services)
         return self._index
 
-    # -- what depends on what else was read --------------------------------------------------
+    # -- data that depends on other objects --------------------------------------------------
 
     def _shape(self, spec: PodSpecPart, namespace: str) -> Shape:
-        made = shape(spec, namespace, self._namespaces)
-        return self._shapes.setdefault(made, made)
+        pod_shape = shape(spec, namespace, self._namespaces)
+        return self._shapes.setdefault(pod_shape, pod_shape)
 
     def _shared(self, labels: dict[str, str] | None) -> dict[str, str]:
         own = labels or {}
@@ -251,8 +255,8 @@ class Gatherer:
         *,
         suspended: bool = False,
     ) -> None:
-        how = spec.strategy or spec.update_strategy or o.StrategyPart()
-        rolling = how.rolling_update or how.canary or o.RollingPart()
+        strategy = spec.strategy or spec.update_strategy or o.StrategyPart()
+        rolling = strategy.rolling_update or strategy.canary or o.RollingPart()
         pod, owner = spec.template, meta.controller
         rules = (spec.pod_failure_policy.rules if spec.pod_failure_policy else None) or ()
         if kind in ("Job", "CronJob"):
@@ -262,7 +266,7 @@ class Gatherer:
         else:
             replicas = 1 if spec.replicas is None else spec.replicas
         if not 0 <= replicas <= _INT32:
-            raise ValueError(f"{replicas} is no number of pods: from 0 to {_INT32}")
+            raise ValueError(f"the replica count {replicas} is not between 0 and {_INT32}")
         controller = Controller(
             kind=kind,
             namespace=meta.namespace,
@@ -277,7 +281,7 @@ class Gatherer:
             claims=_claims(pod.spec, ""),
             claim_templates=tuple(t.metadata.name for t in spec.claim_templates or ()),
             pinned=pod.spec.node_name,
-            strategy=how.type or ("Canary" if how.canary else ""),
+            strategy=strategy.type or ("Canary" if strategy.canary else ""),
             max_surge=amount(rolling.max_surge),
             max_unavailable=amount(rolling.max_unavailable),
             partition=rolling.partition or 0,
@@ -327,7 +331,8 @@ class Gatherer:
         )
 
     def _owner(self, item: PodPart) -> str:
-        """Return the key of the pod's workload; one that is no object here is made from the pod."""
+        """Return the key of the pod's workload, deriving a controller from the pod if none was
+        listed."""
         meta = item.metadata
         owner = meta.controller
         if owner is None:
@@ -379,7 +384,7 @@ def _annotations(*metas: MetaPart) -> dict[str, str]:
 
 
 def _claims(spec: PodSpecPart, pod: str) -> tuple[str, ...]:
-    """Names of the claims; a generic ephemeral volume's is the pod's name and the volume's."""
+    """Return the claim names of a pod spec. A generic ephemeral volume uses "POD-VOLUME"."""
     return tuple(
         v.claim.claim_name if v.claim else f"{pod}-{v.name}"
         for v in spec.volumes or ()
@@ -397,7 +402,7 @@ def _waiting(status: PodStatusPart) -> str:
 
 
 def _moment(text: str | None) -> datetime | None:
-    """Return the time that the API tells; None where that is none."""
+    """Parse an API timestamp. Return None if it is missing or invalid."""
     try:
         return datetime.fromisoformat(text) if text else None
     except ValueError:
@@ -407,10 +412,10 @@ def _moment(text: str | None) -> datetime | None:
 def _between(
     start: datetime | None, ready: ConditionPart | None, node_since: datetime | None
 ) -> float | None:
-    """Return how long a pod takes until it is Ready; None where it does not tell."""
+    """Return the seconds from a pod's start until it became Ready, or None if that is unknown."""
     end = _moment(ready.changed) if ready and ready.status == "True" else None
     if start is None or end is None:
         return None
     took = max(0.0, (end - start).total_seconds())
-    early = node_since is not None and 0 <= (start - node_since).total_seconds() < NEW_NODE
-    return min(took, BELIEVED) if early else took
+    early = node_since is not None and 0 <= (start - node_since).total_seconds() < NEW_NODE_SECONDS
+    return min(took, MAX_EARLY_STARTUP_SECONDS) if early else took

@@ -1,16 +1,17 @@
-"""Who depends on whom, and how that is known.
+"""Infers the dependencies between workloads.
 
-Each edge carries every piece of evidence with its strength, 1 to 100. The order of strength:
+Each edge lists all its evidence, with a strength from 1 to 100:
 
-    annotation   100  `pawl.dev/depends-on` on the workload: somebody said so
-    sync wave     90  Argo CD's waves within one application, Flux's `dependsOn`
-    init          80  an init container waits for a Service
-    address       70  environment or arguments hold a Service's address
-    config        65  so does a ConfigMap that the template reads
-    host          60  the bare name of a Service under a key that speaks of an address
-    policy        50  a NetworkPolicy lets the one reach the other
-    word          20  the bare name of a Service under any other key
-    label         10  `app.kubernetes.io/part-of` and a component that is a store
+    annotation   100  An explicit `pawl.dev/depends-on` annotation on the workload.
+    sync wave     90  Argo CD sync waves within one application, or Flux `dependsOn`.
+    init          80  An init container refers to a Service.
+    address       70  An environment variable or argument contains a Service's address.
+    config        65  A ConfigMap that the template reads contains a Service's address.
+    host          60  A Service's short name under a key that suggests an address.
+    policy        50  A NetworkPolicy allows traffic between the two workloads.
+    word          20  A Service's short name under any other key.
+    label         10  A shared `app.kubernetes.io/part-of` label, where one workload is a data
+        store.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ STRENGTH = {
     "label": 10,
 }
 CLAIMED = ("sync wave", "policy")
-"""Evidence that a provider can make up alone, by its own labels, annotations and policies."""
+"""Self-declared evidence, with which a workload can make others appear to depend on it."""
 DEPENDS_ON = "pawl.dev/depends-on"
 SYNC_WAVE = "argocd.argoproj.io/sync-wave"
 TRACKING = "argocd.argoproj.io/tracking-id"
@@ -46,7 +47,8 @@ PART_OF = "app.kubernetes.io/part-of"
 
 
 class Evidence(Part, frozen=True, kw_only=True):
-    """`source` is a key of STRENGTH, `text` what was found and where."""
+    """One piece of evidence for a dependency. `source` is a key of `STRENGTH`; `text` has
+    details."""
 
     source: str
     strength: int
@@ -54,7 +56,8 @@ class Evidence(Part, frozen=True, kw_only=True):
 
 
 class Edge(Part, frozen=True, kw_only=True):
-    """`consumer` depends on `provider` (keys of workloads). Evidence, strongest first."""
+    """A dependency of the workload `consumer` on the workload `provider`, strongest evidence
+    first."""
 
     consumer: str
     provider: str
@@ -66,24 +69,31 @@ class Edge(Part, frozen=True, kw_only=True):
 
     @property
     def binds(self) -> bool:
-        """Return whether the consumer waits for the provider's health, and not only for its turn.
+        """Whether the client waits for the dependency to be healthy, in addition to moving after
+        it.
 
-        Across namespaces it does not where the provider alone claims the edge: a tenant's pod that
-        is never Ready would stop every drain."""
-        neighbours = self.consumer.partition("/")[0] == self.provider.partition("/")[0]
-        return neighbours or any(e.source not in CLAIMED for e in self.evidence)
+        This is false across namespaces if all evidence is self-declared. Otherwise a tenant could
+        block every drain with a pod that never becomes Ready.
+        """
+        same_namespace = self.consumer.partition("/")[0] == self.provider.partition("/")[0]
+        return same_namespace or any(e.source not in CLAIMED for e in self.evidence)
 
 
 class Graph(Part, frozen=True, kw_only=True):
-    """Edges in order of their ends; `behind` maps a Service's key to the workloads it selects;
-    `misnamed` are annotations that name no workload, each a sentence."""
+    """The dependencies between workloads.
+
+    Attributes:
+        edges: The dependencies, sorted by client and then by dependency.
+        behind: Service key -> the workloads that the Service selects.
+        misnamed: One message per annotation that refers to an unknown workload.
+    """
 
     edges: tuple[Edge, ...] = ()
     behind: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
     misnamed: tuple[str, ...] = ()
 
     def providers(self) -> dict[str, list[str]]:
-        """Return for each consumer the providers whose health it waits for."""
+        """Return, for each workload, the dependencies that must be healthy before it moves."""
         found: dict[str, list[str]] = defaultdict(list)
         for e in self.edges:
             if e.binds:
@@ -125,7 +135,8 @@ class _Builder:
             self.edge(consumer, provider, source, text)
 
     def _through(self, key: str, depth: int = 0) -> tuple[str, ...]:
-        """Return the workloads behind a Service, following an ExternalName to one of ours."""
+        """Return the workloads behind a Service, following ExternalName aliases within the
+        cluster."""
         namespace, _, name = key.partition("/")
         service = self.services.get(namespace, name)
         if service is None:
@@ -159,7 +170,7 @@ class _Builder:
         )
         return Graph(edges=edges, behind=self.behind, misnamed=tuple(self.misnamed))
 
-    # -- somebody said so --------------------------------------------------------------------
+    # -- explicit dependencies ---------------------------------------------------------------
 
     def annotated(self, c: Controller) -> None:
         for text in c.annotations.get(DEPENDS_ON, "").replace("\n", ",").split(","):
@@ -168,15 +179,16 @@ class _Builder:
             providers = self._named(name, c.namespace)
             if not providers:
                 self.misnamed.append(
-                    f"{c.key} says {DEPENDS_ON}: {name}, and there is no such workload or Service."
+                    f"{c.key} has the annotation {DEPENDS_ON}: {name}, but no such workload or "
+                    "Service exists."
                 )
             for provider in providers:
                 self.edge(c.key, provider, "annotation", f"{DEPENDS_ON}: {name}")
 
     def _named(self, name: str, namespace: str) -> list[str]:
-        """[namespace/][Kind/]name; a kind may be Service."""
+        """Resolve "[namespace/][Kind/]name" to workload keys. The kind may be Service."""
         parts = name.split("/")
-        own, kind = parts[-1], ""
+        object_name, kind = parts[-1], ""
         if len(parts) == 3:
             namespace, kind = parts[0], parts[1]
         elif len(parts) == 2 and parts[0].lower() in self.kinds:
@@ -184,15 +196,16 @@ class _Builder:
         elif len(parts) == 2:
             namespace = parts[0]
         if kind.lower() == "service":
-            return list(self._through(f"{namespace}/{own}"))
+            return list(self._through(f"{namespace}/{object_name}"))
         return [
             c.key
-            for c in self.called.get((namespace, own), ())
+            for c in self.called.get((namespace, object_name), ())
             if not kind or c.kind.lower() == kind.lower()
         ]
 
     def waves(self) -> None:
-        """Only to the next lower wave: the others follow from it."""
+        """Add edges from each Argo CD sync wave to the previous one. Earlier waves follow
+        transitively."""
         apps: dict[str, dict[int, list[str]]] = defaultdict(lambda: defaultdict(list))
         for c in self.facts.controllers:
             wave = c.annotations.get(SYNC_WAVE, "")
@@ -215,20 +228,20 @@ class _Builder:
             "Kustomization": "kustomize.toolkit.fluxcd.io",
             "HelmRelease": "helm.toolkit.fluxcd.io",
         }
-        made: dict[tuple[str, str], list[str]] = defaultdict(list)
+        managed: dict[tuple[str, str], list[str]] = defaultdict(list)
         for c in self.facts.controllers:
             for kind, prefix in labels.items():
                 if name := c.labels.get(f"{prefix}/name"):
                     namespace = c.labels.get(f"{prefix}/namespace", c.namespace)
-                    made[kind, f"{namespace}/{name}"].append(c.key)
+                    managed[kind, f"{namespace}/{name}"].append(c.key)
         for unit in self.facts.flux:
             for other in unit.depends_on:
-                for consumer in made[unit.kind, f"{unit.namespace}/{unit.name}"]:
-                    for provider in made[unit.kind, other]:
+                for consumer in managed[unit.kind, f"{unit.namespace}/{unit.name}"]:
+                    for provider in managed[unit.kind, other]:
                         text = f"Flux {unit.kind} {unit.namespace}/{unit.name} dependsOn {other}"
                         self.edge(consumer, provider, "sync wave", text)
 
-    # -- what templates name -----------------------------------------------------------------
+    # -- references in pod templates ---------------------------------------------------------
 
     def templated(self, c: Controller) -> None:
         for text in c.texts:
@@ -240,7 +253,7 @@ class _Builder:
     def configured(self, mentions: Iterable[tuple[str, Mention]]) -> Iterator[tuple[str, Mention]]:
         return ((key, m) for key, m in mentions if m.how != "word")
 
-    # -- what the network knows --------------------------------------------------------------
+    # -- network policies and labels ---------------------------------------------------------
 
     def policies(self) -> None:
         for p in self.facts.policies:
@@ -271,7 +284,8 @@ class _Builder:
         ]
 
     def labels(self) -> None:
-        """Only where nothing better is known of the two, in either direction."""
+        """Add edges to the data stores of the same application, unless the pair already has an
+        edge."""
         groups: dict[tuple[str, str], list[Controller]] = defaultdict(list)
         for c in self.facts.controllers:
             if part := c.labels.get(PART_OF):
@@ -282,18 +296,19 @@ class _Builder:
                 for store in stores:
                     known = (c.key, store.key) in self.found or (store.key, c.key) in self.found
                     if not known and not _store(c):
-                        text = f"{PART_OF} {part}, {store.name} is a store"
+                        text = f"{PART_OF} {part}, {store.name} is a data store"
                         self.edge(c.key, store.key, "label", text)
 
 
 def build(facts: Workloads) -> Graph:
+    """Infer the dependency graph of a cluster's workloads."""
     builder = _Builder(facts)
     configs = {f"{c.namespace}/{c.name}": c for c in facts.configs}
     for c in facts.controllers:
-        for name, taken in c.configs:
+        for name, used_key in c.configs:
             config = configs.get(f"{c.namespace}/{name}")
             for key, m in builder.configured(config.mentions) if config else ():
-                if taken and key != taken:
+                if used_key and key != used_key:
                     continue
                 builder.to_service(c.key, m.service, "config", f"ConfigMap {name}, {key}: {m.text}")
     return builder.build()

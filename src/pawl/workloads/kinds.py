@@ -1,8 +1,7 @@
-"""Where the Kubernetes API lists each kind that pawl reads whole, and so which group it belongs to.
+"""The API paths of the kinds that pawl lists, which also identify their API groups.
 
-Two projects may call different things by one name. Longhorn has a `Node`, Knative a `Service`,
-Volcano a `Job`, OpenKruise a `DaemonSet`. None is what Kubernetes calls so; the group in its
-apiVersion tells them apart.
+Other projects reuse the names of built-in kinds: Longhorn has a `Node`, Knative a `Service`,
+Volcano a `Job` and OpenKruise a `DaemonSet`. Only the group in the apiVersion distinguishes them.
 """
 
 from __future__ import annotations
@@ -48,14 +47,15 @@ PATHS = {
     "ConfigMap": f"{_V1}/configmaps",
 }
 OPTIONAL = ("Rollout", "Kustomization", "HelmRelease")
-"""Kinds that a cluster need not serve."""
+"""Kinds that are only served if their CRD is installed."""
 _MOVED = ("Deployment", "DaemonSet", "ReplicaSet", "NetworkPolicy")
-"""Kinds that stood in the group `extensions` before 1.16
+"""Kinds that were in the `extensions` group before Kubernetes 1.16
 (https://kubernetes.io/docs/reference/using-api/deprecation-guide/#v1-16)."""
 
 
 def is_known(kind: str, api_version: str) -> bool:
-    """Return whether the kind in this version is the one that `PATHS` means."""
+    """Return whether the kind and apiVersion identify a kind in `PATHS`, not a namesake in another
+    group."""
     path = PATHS.get(kind, "")
     group, slash, _ = api_version.partition("/")
     if not slash:
@@ -64,9 +64,9 @@ def is_known(kind: str, api_version: str) -> bool:
 
 
 def qualified(kind: str, api_version: str) -> str:
-    """Return the kind, with its group if the name alone would mean a kind of Kubernetes.
+    """Return the kind, followed by its API group if it shares its name with a built-in kind.
 
-    For example "Job.batch.volcano.sh". An owner without an apiVersion is taken by its name.
+    An example is "Job.batch.volcano.sh". Without an apiVersion, the kind is returned unchanged.
     """
     if not api_version or kind not in PATHS or is_known(kind, api_version):
         return kind

@@ -1,11 +1,14 @@
-"""Services that a text names: environment values, arguments, values of ConfigMaps.
+"""Finds references to Services in environment variables, arguments and ConfigMap values.
 
-Only what a template says is read, never a container's environment: Kubernetes puts the address of
-every Service of the namespace in there, so it would tie everything to everything.
+Only the pod template is searched. The runtime environment of a container lists every Service in its
+namespace, so it would make every workload depend on all others.
 
-From strong to weak: an *address* (a qualified name, a URL, host and port of a real Service, its
-cluster IP, or `$(NAME_SERVICE_HOST)`), a *host* (the bare name under a key that speaks of an
-address), a *word* (the bare name under any other key, which may be a driver's name as well).
+There are three kinds of reference, from strong to weak:
+
+- address: a qualified name, a URL, a Service's host and port, its cluster IP, or
+  `$(NAME_SERVICE_HOST)`.
+- host: the short name under a key that suggests an address.
+- word: the short name under any other key, where it could also be the name of a driver.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from collections.abc import Iterable, Iterator
 from pawl.workloads.facts import Mention, Service
 
 LONGEST = 1 << 20
-"""Characters of one value that are looked at; a ConfigMap holds 1 MiB at most."""
+"""The number of characters searched in one value. A ConfigMap holds at most 1 MiB."""
 _LABEL = r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?"
 _HOST = re.compile(rf"(?<![\w.-])({_LABEL}(?:\.{_LABEL})*)(?::(\d{{1,5}}))?(?![\w.-])")
 _LINK = re.compile(r"\$[({]([A-Z][A-Z0-9_]*)_SERVICE_(?:HOST|PORT)")
@@ -28,7 +31,7 @@ _ORDINAL = re.compile(r"-\d+$")
 
 
 class Services:
-    """The cluster's Services, by the ways in which a text can name them."""
+    """The cluster's Services, indexed by name, environment variable prefix and cluster IP."""
 
     def __init__(self, services: Iterable[Service]) -> None:
         self._named: dict[tuple[str, str], Service] = {}
@@ -49,10 +52,14 @@ class Services:
     def named(
         self, text: str, namespace: str, key: str = "", *, loose: bool = False
     ) -> Iterator[Mention]:
-        """Yield the Services that `text` names, each once, by its strongest mention.
+        """Yield the strongest reference in `text` to each Service.
 
-        `key` and `namespace` say where the text was found. `loose`: a bare name anywhere counts as
-        a host, as in the command of an init container that waits (`nc -z redis 6379`).
+        Args:
+            text: The value to search.
+            namespace: The namespace in which short names are resolved.
+            key: The name of the environment variable or ConfigMap key that holds the value.
+            loose: Whether a short name anywhere in the text counts as a host, as in an init
+                container's `nc -z redis 6379`.
         """
         best: dict[str, Mention] = {}
         order = ("address", "host", "word")
@@ -89,7 +96,10 @@ class Services:
                 yield Mention(service=service.key, how=how, text=host)  # type: ignore[arg-type]
 
     def _qualified(self, host: str, namespace: str) -> Service | None:
-        """name.ns, name.ns.svc…, and a pod's own name before either or before a bare name."""
+        """Resolve "name.ns" or "name.ns.svc...", optionally prefixed with a StatefulSet pod's name.
+
+        "pod.name" is resolved in `namespace`.
+        """
         parts = host.split(".")
         for skip in (0, 1):
             rest = parts[skip:]

@@ -1,7 +1,7 @@
-"""What many of the API's objects have in common: metadata, owners, selectors, conditions.
+"""Structs for the common parts of Kubernetes API objects: metadata, owners, selectors, conditions.
 
-The same shapes decode the API's JSON and manifests in YAML. Names are the API's own; an absent
-field has its zero value; lists and mappings that may be null are optional.
+Field names follow the API. A missing field decodes to its zero value, and lists and mappings that
+may be null are optional.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pawl.workloads.owners import PARENT_POD, is_custom
 
 
 class Api(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
-    pass
+    """The base of structs that decode a subset of the fields of a Kubernetes API object."""
 
 
 class OwnerPart(Api, frozen=True, kw_only=True):
@@ -33,7 +33,7 @@ class OwnerPart(Api, frozen=True, kw_only=True):
 
 
 class BriefMeta(Api, frozen=True, kw_only=True):
-    """For what is read by the ten thousand: each field that is not decoded counts."""
+    """Minimal metadata for large lists, where every skipped field saves time and memory."""
 
     name: str = ""
     namespace: str = ""
@@ -42,7 +42,7 @@ class BriefMeta(Api, frozen=True, kw_only=True):
 
     @property
     def controller(self) -> OwnerPart | None:
-        """The owner that makes and ends the object."""
+        """The owner reference of the object's controller, or None."""
         return next((o for o in self.owners or () if o.controller), None)
 
     @property
@@ -57,7 +57,7 @@ class MetaPart(BriefMeta, frozen=True, kw_only=True):
     generation: int = 0
     annotations: dict[str, str] | None = None
     deleted: str | None = field(name="deletionTimestamp", default=None)
-    """As text: in a template the API takes any year, also one that Python has not."""
+    """Kept as text, because the API accepts years in a template that Python cannot represent."""
     finalizers: tuple[str, ...] | None = None
 
 
@@ -81,7 +81,8 @@ class SelectorPart(Api, frozen=True, kw_only=True):
         )
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """Return whether it selects an object with these labels; an empty one selects each."""
+        """Return whether the selector matches these labels. An empty selector matches
+        everything."""
         return self.fact().matches(labels)
 
 
@@ -106,10 +107,10 @@ class Condition(Api, frozen=True, kw_only=True):
 
 
 def ready(conditions: Iterable[Condition] | None) -> bool:
-    """Return whether a node or a pod says that it is Ready."""
+    """Return whether the conditions of a node or pod include Ready=True."""
     return any(c.type == "Ready" and c.status == "True" for c in conditions or ())
 
 
 class ConditionPart(Condition, frozen=True, kw_only=True):
     changed: str | None = field(name="lastTransitionTime", default=None)
-    """As text: a kubelet may report a year that Python has not."""
+    """Kept as text, because a kubelet may report a year that Python cannot represent."""

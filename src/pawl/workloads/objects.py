@@ -1,6 +1,5 @@
-"""The objects around pods that are read for workloads, and nothing else of them: controllers,
-budgets, storage, network, webhooks, quotas, nodes.
-"""
+"""Structs that decode the fields pawl needs from controllers, PDBs, storage and network objects,
+webhooks, quotas and nodes."""
 
 from __future__ import annotations
 
@@ -50,7 +49,8 @@ class ClaimTemplatePart(Api, frozen=True, kw_only=True):
 
 
 class ControllerSpecPart(Api, frozen=True, kw_only=True):
-    """The specs of Deployment, StatefulSet, DaemonSet, Job, Rollout and ReplicaSet in one."""
+    """The combined spec fields of Deployment, StatefulSet, DaemonSet, Job, Rollout and
+    ReplicaSet."""
 
     replicas: int | None = None
     template: TemplatePart = TemplatePart()
@@ -76,7 +76,7 @@ class ControllerStatusPart(Api, frozen=True, kw_only=True):
 
     @property
     def over(self) -> bool:
-        """Whether a Job has ended, well or not: it makes no pods any more."""
+        """Whether a Job has completed or failed, and so creates no more pods."""
         ends = ("Complete", "Failed")
         return any(c.type in ends and c.status == "True" for c in self.conditions or ())
 
@@ -121,18 +121,18 @@ class BudgetPart(Api, frozen=True, kw_only=True):
     metadata: MetaPart = MetaPart()
     spec: BudgetSpecPart = BudgetSpecPart()
     status: BudgetStatusPart | None = None
-    """None in a manifest."""
+    """None if the object has no status yet."""
 
     @property
     def allowed(self) -> int:
-        """What it allows now: nothing while its status is not about its present specification."""
+        """The number of disruptions that the PDB allows now, or 0 if its status is out of date."""
         if self.status is None or (self.status.observed_generation or 0) < self.metadata.generation:
             return 0
         return self.status.disruptions_allowed
 
     @property
     def sync_failed(self) -> str:
-        """Why its controller cannot count its pods, "" where it can."""
+        """Why the disruption controller cannot compute the PDB's status, or "" if it can."""
         for c in (self.status.conditions if self.status else None) or ():
             if c.type == "DisruptionAllowed" and c.reason == "SyncFailed":
                 return c.message or c.reason
@@ -312,13 +312,16 @@ class HookRulePart(Api, frozen=True, kw_only=True):
     scope: str = "*"
 
     def matches(self, group: str, resource: str) -> bool:
-        """Return whether it matches "pods" or "pods/eviction" of a group. "pods/*" matches both
-        (apiserver, pkg/admission/plugin/webhook/predicates/rules/rules.go)."""
+        """Return whether the rule matches a resource such as "pods" or "pods/eviction" in an API
+        group.
+
+        "pods/*" matches both (apiserver, pkg/admission/plugin/webhook/predicates/rules/rules.go).
+        """
         name, _, sub = resource.partition("/")
-        wanted = {resource, f"{name}/*", "*/*", f"*/{sub}" if sub else "*"}
+        patterns = {resource, f"{name}/*", "*/*", f"*/{sub}" if sub else "*"}
         if self.scope == ("Namespaced" if name == "nodes" else "Cluster"):
             return False
-        return bool({group, "*"} & set(self.groups)) and bool(wanted & set(self.resources))
+        return bool({group, "*"} & set(self.groups)) and bool(patterns & set(self.resources))
 
 
 class HookEntryPart(Api, frozen=True, kw_only=True):
@@ -390,13 +393,16 @@ class NodePart(Api, frozen=True, kw_only=True):
 
     @property
     def control_plane(self) -> bool:
-        """Return whether it has the label of a control plane, which no kubelet may set."""
+        """Whether the node has a control plane label, which a kubelet is not allowed to set."""
         return any(label in (self.metadata.labels or {}) for label in CONTROL_PLANE)
 
     @property
     def apart(self) -> Apart:
-        """Return what the node is where it is no Linux machine with a kubelet. virtual-kubelet
-        labels its nodes so, Liqo the same with a word of its own."""
+        """The node's type if it is "Windows" or "virtual", or "" for a Linux host with a kubelet.
+
+        Virtual nodes are recognized by their kubelet version or by the labels of virtual-kubelet
+        and Liqo.
+        """
         info = self.status.node_info
         if info.system == "windows":
             return "Windows"

@@ -1,8 +1,8 @@
-"""Whose pod it is: a Deployment in place of the ReplicaSet that stands between them.
+"""Resolves a pod's owner to its workload, such as the Deployment that owns its ReplicaSet.
 
-A Deployment has a ReplicaSet for each of its templates, named "NAME-HASH", and each of their pods
-bears the hash as a label (kubernetes.io/docs/concepts/workloads/controllers/deployment,
-"pod-template-hash label"). Argo Rollouts does the same with a label of its own.
+A Deployment has one ReplicaSet per template, named "NAME-HASH", and each pod has the hash as a
+label (kubernetes.io/docs/concepts/workloads/controllers/deployment, "pod-template-hash label").
+Argo Rollouts does the same with its own label.
 """
 
 from __future__ import annotations
@@ -27,11 +27,14 @@ def is_custom(kind: str) -> bool:
 
 
 def above(kind: str, name: str, labels: Mapping[str, str] | None) -> tuple[str, str]:
-    """Return (kind, name) of what makes the ReplicaSet that owns a pod with these labels; the owner
-    itself where it is another one, or stands alone."""
+    """Return the (kind, name) of the Deployment or Rollout behind a pod's ReplicaSet.
+
+    Any other owner, including a standalone ReplicaSet, is returned unchanged. `labels` are the
+    pod's labels.
+    """
     if kind == "ReplicaSet":
-        for label, maker in ((ROLLOUT_HASH, "Rollout"), (HASH, "Deployment")):
+        for label, parent_kind in ((ROLLOUT_HASH, "Rollout"), (HASH, "Deployment")):
             template = (labels or {}).get(label, "")
             if template and name.endswith(f"-{template}"):
-                return maker, name.removesuffix(f"-{template}")
+                return parent_kind, name.removesuffix(f"-{template}")
     return kind, name

@@ -1,9 +1,11 @@
-"""A pod and its template, as far as they are read: three views, each with all that the one before
-has, because a cluster has tens of thousands of them.
+"""Structs that decode pods and pod templates at three levels of detail.
 
-    PlacedPod    an observation: whose it is, where it is, whether it has ended
-    MovingPod    a drain: what it asks for, whether it is Ready, whose marks it bears
-    PodPart      the moves of workloads: everything that decides where and how it goes
+A cluster can have tens of thousands of pods, so each reader decodes only the fields that it needs.
+Each level includes the previous one:
+
+- `PlacedPod`, for observing the cluster: owner, node and phase.
+- `MovingPod`, for drains: resource requests, readiness and pawl's markers.
+- `PodPart`, for the move planner: all fields that affect scheduling and termination.
 """
 
 from __future__ import annotations
@@ -97,7 +99,7 @@ class ResourcesPart(Api, frozen=True, kw_only=True):
 
 
 class AskingPart(Api, frozen=True, kw_only=True):
-    """A container, as far as what it asks for."""
+    """A container, reduced to the fields that determine its resource requests."""
 
     resources: ResourcesPart | None = None
     restart_policy: str | None = None
@@ -125,8 +127,8 @@ class LifecyclePart(Api, frozen=True, kw_only=True):
 
     @property
     def sleeps(self) -> float:
-        """Seconds that its preStop hook surely takes: the API's own sleep, or a command that begins
-        with one."""
+        """The minimum duration of the preStop hook: its sleep action, or a leading `sleep`
+        command."""
         if self.pre_stop is None:
             return 0.0
         if self.pre_stop.sleep is not None:
@@ -163,7 +165,7 @@ class ClaimRef(Api, frozen=True, kw_only=True):
 
 
 class KeysPart(Api, frozen=True, kw_only=True):
-    """A ConfigMap whose `items` are mounted, all where none are named."""
+    """A mounted ConfigMap. All keys are mounted if `items` is empty."""
 
     name: str = ""
     items: tuple[KeyRef, ...] | None = None
@@ -196,7 +198,7 @@ class PlacePart(Api, frozen=True, kw_only=True):
 
 
 class NeedsPart(PlacePart, frozen=True, kw_only=True):
-    """What the scheduler counts, and how the pod ends."""
+    """A pod spec, reduced to resource requests, priority, tolerations and the grace period."""
 
     containers: tuple[AskingPart, ...] | None = None
     init_containers: tuple[AskingPart, ...] | None = None

@@ -1,4 +1,5 @@
-"""Kubernetes quantities ("250m", "1.5", "2Gi", "1e3") and amounts ("2", "25%")."""
+"""Parses and formats Kubernetes quantities ("250m", "2Gi") and int-or-percent values ("2",
+"25%")."""
 
 from __future__ import annotations
 
@@ -15,10 +16,10 @@ _FORM = re.compile(
     r"([+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+))((?:[eE][+-]?[0-9]+)|[numkMGTPE]|[KMGTPE]i)?"
 )
 MILLI = 1e-3
-"""The unit of CPU: a thousandth of a core."""
+"""The unit of CPU amounts: one millicore."""
 _AMOUNT = re.compile(r"[0-9]{1,10}%?")
 LARGEST = 2**63 - 1
-"""No quantity is larger: the API caps what is written larger
+"""The value at which the API caps a quantity
 (https://pkg.go.dev/k8s.io/apimachinery/pkg/api/resource#Quantity)."""
 
 
@@ -27,9 +28,9 @@ Quantity = str | int | float
 
 @lru_cache(maxsize=4096)
 def parse(text: Quantity, unit: float = 1.0) -> int:
-    """Return the quantity in units of `unit`, rounded up as the scheduler does.
+    """Parse a quantity into multiples of `unit`, rounding up as the scheduler does.
 
-    For example 1e-3 for thousandths of a core. Raises ValueError for text that is no quantity.
+    Use the unit 1e-3 for millicores. Raise ValueError if the text is not a valid quantity.
     """
     found = _FORM.fullmatch(str(text).strip())
     if found is None:
@@ -45,20 +46,20 @@ def parse(text: Quantity, unit: float = 1.0) -> int:
 
 
 def resource(name: str, held: Quantity) -> int:
-    """Return how much of a resource that is, CPU in thousandths of a core.
+    """Parse the quantity of a resource, in millicores for CPU and in base units otherwise.
 
-    Raises ValueError for less than nothing, which the API refuses too.
+    Raise ValueError if the quantity is invalid or negative, as the API server does.
     """
-    found = parse(held, MILLI if name == "cpu" else 1.0)
-    if found < 0:
-        raise ValueError(f"{shortened(held)} is less than nothing of {name}")
-    return found
+    parsed = parse(held, MILLI if name == "cpu" else 1.0)
+    if parsed < 0:
+        raise ValueError(f"{shortened(held)} is a negative amount of {name}")
+    return parsed
 
 
 def amount(value: int | str | None) -> str:
-    """Return a number or percentage of pods as text, "" for None.
+    """Validate a pod count or percentage and return it as text, or "" for None.
 
-    Raises ValueError for what the API would refuse.
+    Raise ValueError for a value that the API server would reject.
     """
     if value is None:
         return ""
@@ -68,13 +69,13 @@ def amount(value: int | str | None) -> str:
 
 
 def shortened(value: Quantity) -> str:
-    """Return a value for a message: in quotes, and cut off after 40 letters."""
+    """Quote a value for an error message, truncated to 40 characters."""
     text = str(value)
     return repr(text if len(text) <= 40 else f"{text[:40]}…")
 
 
 def share(text: str, of: int, *, up: bool) -> int:
-    """Return an int-or-percent ("2", "25%") of `of`; percentages round up or down."""
+    """Convert "2" or "25%" to a number of pods out of `of`, rounding a percentage up or down."""
     if text.endswith("%"):
         exact = int(text[:-1]) * of / 100
         return math.ceil(exact) if up else math.floor(exact)
@@ -86,7 +87,7 @@ def cpu(milli: int) -> str:
 
 
 def size(amount: int) -> str:
-    """Bytes for a person: "1.5 GiB"."""
+    """Format a number of bytes for display, such as "1.5 GiB"."""
     value = float(amount)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if value < 1024:

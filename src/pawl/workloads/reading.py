@@ -1,4 +1,4 @@
-"""One object of the API to one fact, where that needs nothing but the object itself."""
+"""Converts individual Kubernetes API objects to the structs of the workload snapshot."""
 
 from __future__ import annotations
 
@@ -30,28 +30,30 @@ from pawl.workloads.shapes import NOTHING, node_terms
 _BASIC = ("cpu", "memory", "ephemeral-storage", "pods")
 
 
-# -- the cluster -----------------------------------------------------------------------------------
+# -- nodes, storage and Services -------------------------------------------------------------------
 
 
 def node(item: o.NodePart) -> Node:
-    room = {name: resource(name, held) for name, held in (item.status.allocatable or {}).items()}
+    allocatable = {
+        name: resource(name, quantity) for name, quantity in (item.status.allocatable or {}).items()
+    }
     return Node(
         name=item.metadata.name,
         labels=item.metadata.labels or {},
         taints=item.spec.taints or (),
         unschedulable=item.spec.unschedulable,
         ready=item.status.ready,
-        cpu=room.get("cpu", 0),
-        memory=room.get("memory", 0),
-        disk=room.get("ephemeral-storage", 0),
-        pods=room.get("pods", 110),
-        extended=tuple(sorted((n, a) for n, a in room.items() if n not in _BASIC)),
+        cpu=allocatable.get("cpu", 0),
+        memory=allocatable.get("memory", 0),
+        disk=allocatable.get("ephemeral-storage", 0),
+        pods=allocatable.get("pods", 110),
+        extended=tuple(sorted((n, a) for n, a in allocatable.items() if n not in _BASIC)),
         version=item.status.node_info.kubelet.removeprefix("v"),
     )
 
 
 def attach_limits(item: o.CsiNodePart) -> tuple[tuple[str, int], ...]:
-    """How many volumes of each driver the node attaches at most."""
+    """Return the maximum number of volumes that the node can attach, by CSI driver."""
     return tuple(
         (d.name, resource(f"volumes of {d.name}", d.allocatable.count))
         for d in item.spec.drivers or ()
@@ -105,7 +107,7 @@ def service(item: o.ServicePart) -> Service:
     )
 
 
-# -- rules over workloads --------------------------------------------------------------------------
+# -- policies and other constraints ----------------------------------------------------------------
 
 
 def budget(item: o.BudgetPart) -> Budget:
@@ -144,7 +146,8 @@ def policy(item: o.PolicyPart) -> Policy:
 
 
 def _peers(parts: Iterable[o.PeerPart]) -> tuple[Peer, ...]:
-    """Peers that are pods; an empty pod selector in the own namespace says nothing."""
+    """Convert the NetworkPolicy peers that select specific pods. An empty selector implies no
+    dependency."""
     return tuple(
         Peer(
             pods=p.pod_selector.fact(),
@@ -156,7 +159,10 @@ def _peers(parts: Iterable[o.PeerPart]) -> tuple[Peer, ...]:
 
 
 def quota(item: o.QuotaPart) -> Quota | None:
-    """None for one that counts only some pods: which, depends on more than is read here."""
+    """Return the remaining capacity of a ResourceQuota.
+
+    Return None for a scoped quota, because pawl does not read the pod fields that scopes depend on.
+    """
     if item.spec.scopes or item.spec.scope_selector:
         return None
     hard, used = item.spec.hard or {}, item.status.used or {}
@@ -176,11 +182,11 @@ def quota(item: o.QuotaPart) -> Quota | None:
 
 def hooks(item: o.HooksPart) -> Iterator[Hook]:
     for hook in item.webhooks or ():
-        asked = hook.client_config.service
+        backend = hook.client_config.service
         rules = [r for r in hook.rules or () if {"CREATE", "*"} & set(r.operations)]
         yield Hook(
             name=f"{item.metadata.name}/{hook.name}",
-            service=asked.full if asked else "",
+            service=backend.full if backend else "",
             fails_closed=hook.failure_policy == "Fail",
             pods=any(r.matches("", "pods") for r in rules),
             evictions=any(r.matches("", "pods/eviction") for r in rules),

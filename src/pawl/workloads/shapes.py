@@ -1,4 +1,4 @@
-"""A pod's specification as the scheduler and a drain see it: one shared `Shape` a template."""
+"""Extracts scheduling properties, resource requests and references from a pod spec."""
 
 from __future__ import annotations
 
@@ -37,13 +37,16 @@ def node_terms(parts: Iterable[NodeTermPart]) -> tuple[NodeTerm, ...]:
 
 
 def shape(spec: PodSpecPart, namespace: str, namespaces: Mapping[str, Mapping[str, str]]) -> Shape:
-    """Return the shape of a pod or template; `namespaces` gives labels for selectors."""
+    """Return the scheduling and termination properties of a pod spec.
+
+    `namespaces` maps each namespace to its labels, for resolving namespace selectors.
+    """
     containers = spec.containers or ()
     cpu, memory, disk, extended = requests(spec)
     node = spec.affinity.node.required if spec.affinity and spec.affinity.node else None
-    near = spec.affinity.pod.required if spec.affinity and spec.affinity.pod else None
-    apart = spec.affinity.anti.required if spec.affinity and spec.affinity.anti else None
-    scratch = [e for v in spec.volumes or () if (e := v.empty_dir) is not None and not e.medium]
+    affinity = spec.affinity.pod.required if spec.affinity and spec.affinity.pod else None
+    anti_affinity = spec.affinity.anti.required if spec.affinity and spec.affinity.anti else None
+    empty_dirs = [e for v in spec.volumes or () if (e := v.empty_dir) is not None and not e.medium]
     probes = [c.readiness_probe for c in containers if c.readiness_probe is not None]
     return Shape(
         cpu=cpu,
@@ -52,8 +55,8 @@ def shape(spec: PodSpecPart, namespace: str, namespaces: Mapping[str, Mapping[st
         extended=extended,
         node_selector=tuple(sorted((spec.node_selector or {}).items())),
         node_terms=node_terms((node.terms if node else None) or ()),
-        affinity=_terms(near or (), namespace, namespaces),
-        anti_affinity=_terms(apart or (), namespace, namespaces),
+        affinity=_terms(affinity or (), namespace, namespaces),
+        anti_affinity=_terms(anti_affinity or (), namespace, namespaces),
         spread=tuple(
             _spread(s) for s in spec.spread or () if s.when_unsatisfiable == "DoNotSchedule"
         ),
@@ -65,8 +68,8 @@ def shape(spec: PodSpecPart, namespace: str, namespaces: Mapping[str, Mapping[st
         readiness=bool(probes),
         first_probe=max((p.initial_delay_seconds for p in probes), default=0.0),
         gates=tuple(g.condition_type for g in spec.gates or ()),
-        scratch=bool(scratch),
-        scratch_limit=max((parse(e.size_limit) for e in scratch if e.size_limit), default=0),
+        scratch=bool(empty_dirs),
+        scratch_limit=max((parse(e.size_limit) for e in empty_dirs if e.size_limit), default=0),
         host_paths=tuple(sorted(v.host_path.path for v in spec.volumes or () if v.host_path)),
         images=tuple(dict.fromkeys(c.image for c in containers if c.image)),
     )
@@ -93,7 +96,8 @@ def _spread(s: SpreadPart) -> Spread:
 
 
 NOTHING = Selector(expressions=(Requirement(key="", operator="In"),))
-"""A selector that is absent selects no object, other than an empty one."""
+"""Represents a missing selector, which matches no objects. An empty selector matches all
+objects."""
 
 
 def _terms(
@@ -102,57 +106,60 @@ def _terms(
     found = []
     for part in parts:
         named = set(part.namespaces or ())
-        everywhere = False
+        all_namespaces = False
         if part.namespace_selector is not None:
-            chosen = part.namespace_selector.fact()
-            everywhere = chosen.empty
-            named |= {name for name, labels in namespaces.items() if chosen.matches(labels)}
+            selector = part.namespace_selector.fact()
+            all_namespaces = selector.empty
+            named |= {name for name, labels in namespaces.items() if selector.matches(labels)}
         elif not named:
             named = {namespace}
         found.append(
             PodTerm(
                 selector=part.label_selector.fact() if part.label_selector else NOTHING,
                 key=part.topology_key,
-                namespaces=() if everywhere else tuple(sorted(named)),
-                everywhere=everywhere,
+                namespaces=() if all_namespaces else tuple(sorted(named)),
+                everywhere=all_namespaces,
             )
         )
     return tuple(found)
 
 
 def _asked(resources: ResourcesPart | None) -> dict[str, Quantity]:
-    """Return the requests; a limit without a request counts as the request, as for the API."""
+    """Return the resource requests. As in Kubernetes, a missing request defaults to the limit."""
     if resources is None:
         return {}
     return {**(resources.limits or {}), **(resources.requests or {})}
 
 
 def _add(into: dict[str, int], amounts: Mapping[str, Quantity]) -> None:
-    for name, asked in amounts.items():
-        into[name] = into.get(name, 0) + resource(name, asked)
+    for name, quantity in amounts.items():
+        into[name] = into.get(name, 0) + resource(name, quantity)
 
 
 def requests(spec: NeedsPart) -> tuple[int, int, int, tuple[tuple[str, int], ...]]:
-    """(CPU, memory, disk, extended resources), as the scheduler counts: the sum of the containers
-    and of init containers that go on running, or the largest init container if that is more;
-    pod-level resources instead where they are given; and the overhead of the runtime class."""
+    """Return a pod's (CPU, memory, disk, extended resources) as the scheduler counts them.
+
+    The total is the sum of the containers and sidecars, or the peak during initialization if that
+    is higher. Pod-level resources replace that total where they are set, and the RuntimeClass
+    overhead is added.
+    """
     running: dict[str, int] = {}
     peak: dict[str, int] = {}
     for c in spec.init_containers or ():
         if c.restart_policy == "Always":
             _add(running, _asked(c.resources))
             continue
-        once = dict(running)
-        _add(once, _asked(c.resources))
-        for name, amount in once.items():
+        during_init = dict(running)
+        _add(during_init, _asked(c.resources))
+        for name, amount in during_init.items():
             peak[name] = max(peak.get(name, 0), amount)
     for c in spec.containers or ():
         _add(running, _asked(c.resources))
     total = {n: max(running.get(n, 0), peak.get(n, 0)) for n in {**running, **peak}}
     if spec.resources is not None:
-        whole: dict[str, int] = {}
-        _add(whole, _asked(spec.resources))
-        total.update(whole)
+        pod_level: dict[str, int] = {}
+        _add(pod_level, _asked(spec.resources))
+        total.update(pod_level)
     _add(total, spec.overhead or {})
     extended = tuple(sorted((n, a) for n, a in total.items() if n not in _BASIC and a))
     cpu, memory, disk = (total.get(n, 0) for n in _BASIC)
@@ -160,24 +167,26 @@ def requests(spec: NeedsPart) -> tuple[int, int, int, tuple[tuple[str, int], ...
 
 
 def texts(spec: PodSpecPart) -> Iterator[Text]:
-    """Every value of the template that may name a Service."""
-    for waits, containers in ((True, spec.init_containers), (False, spec.containers)):
+    """Yield the environment values, commands and arguments, any of which may refer to a Service."""
+    for is_init, containers in ((True, spec.init_containers), (False, spec.containers)):
         for c in containers or ():
-            waiting = waits and c.restart_policy != "Always"
-            kind = "init container" if waiting else "container"
+            blocks_startup = is_init and c.restart_policy != "Always"
+            kind = "init container" if blocks_startup else "container"
             for e in c.env or ():
                 if e.value:
                     yield Text(where=f"env {e.name} of {kind} {c.name}", value=e.value,
-                               waits=waiting)  # fmt: skip
-            for what, values in (("command", c.command), ("args", c.args)):
+                               waits=blocks_startup)  # fmt: skip
+            for field, values in (("command", c.command), ("args", c.args)):
                 if values:
-                    yield Text(where=f"{what} of {kind} {c.name}", value=" ".join(values),
-                               waits=waiting)  # fmt: skip
+                    yield Text(where=f"{field} of {kind} {c.name}", value=" ".join(values),
+                               waits=blocks_startup)  # fmt: skip
 
 
 def configs(spec: PodSpecPart) -> tuple[tuple[str, str], ...]:
-    """ConfigMaps that the template reads, by environment or by volume, as (name, key); the key is
-    "" where it takes all of them."""
+    """Return the (ConfigMap, key) pairs that a pod spec reads through its environment or volumes.
+
+    The key "" means all keys.
+    """
     found: dict[tuple[str, str], None] = {}
     for c in (*(spec.init_containers or ()), *(spec.containers or ())):
         for e in c.env or ():

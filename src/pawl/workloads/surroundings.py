@@ -1,9 +1,9 @@
-"""What a workload's method is decided from, beside itself."""
+"""The methods for moving a workload, and the cluster objects that constrain the choice."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Literal, get_args
+from typing import Literal
 
 from pawl.workloads.budgets import Budgets
 from pawl.workloads.facts import (
@@ -20,14 +20,13 @@ from pawl.workloads.facts import (
 
 Method = Literal["surge", "surge-restart", "evict", "operator", "wait", "decide", "stay"]
 SURGES: tuple[Method, ...] = ("surge", "surge-restart")
-"""Methods by which a new pod is Ready before the old one goes."""
+"""The methods in which a replacement pod is Ready before the old pod terminates."""
 UNMOVED: tuple[Method, ...] = ("stay", "wait", "decide")
-"""Methods by which pawl itself moves nothing."""
-METHODS: tuple[Method, ...] = get_args(Method)
+"""The methods in which pawl does not move any pods."""
 
 
 class Surroundings(Part, frozen=True, kw_only=True):
-    """Everything around a workload that its method depends on."""
+    """The cluster objects and settings that determine how a workload can move."""
 
     budgets: Budgets
     budget_objects: Mapping[str, Budget]
@@ -35,7 +34,7 @@ class Surroundings(Part, frozen=True, kw_only=True):
     volumes: Mapping[str, Volume]
     autoscalers: Mapping[str, Autoscaler]
     services: Mapping[str, Sequence[Service]]
-    """By namespace."""
+    """The Services in each namespace. `policies` and `quotas` are also keyed by namespace."""
     policies: Mapping[str, Sequence[Policy]]
     quotas: Mapping[str, Sequence[Quota]]
     hooks: Sequence[Hook]

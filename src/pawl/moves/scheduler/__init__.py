@@ -1,1 +1,1 @@
-"""A simulation of the Kubernetes scheduler: does every pod that moves find a place?"""
+"""Simulates the Kubernetes scheduler to check that every moved pod fits on a remaining node."""

@@ -1,4 +1,4 @@
-"""Find a node for every pod that leaves, in the order in which they leave."""
+"""Finds a node for every pod that must move, in move order."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ from pawl.workloads.surroundings import SURGES, UNMOVED, Surroundings
 @dataclass(slots=True)
 class Places:
     nodes: dict[str, str] = field(default_factory=dict)
-    """Pod that moves -> node of its successor."""
+    """Moving pod -> the node of its replacement."""
     one_at_a_time: dict[str, str] = field(default_factory=dict)
-    """Workload that should surge -> why a second pod has no place beside the first."""
+    """Workload that was meant to surge -> why its surge pod cannot be scheduled."""
     obstacles: list[Obstacle] = field(default_factory=list)
 
 
 def find_places(
     leaving: Leaving, decisions: Mapping[str, Decision], around: Surroundings
 ) -> Places:
-    """Return where each pod goes, and an obstacle for each workload that finds no place."""
-    scenario, sim, found = leaving.scenario, _simulation(leaving, around), Places()
-    refused: dict[str, tuple[str, int]] = {}
+    """Simulate the placement of each replacement pod, and report the workloads that do not fit."""
+    scenario, sim, placements = leaving.scenario, _simulation(leaving, around), Places()
+    unschedulable: dict[str, tuple[str, int]] = {}
     for (a, b), wave in zip(scenario.waves(), leaving.waves, strict=True):
         for n in scenario.new[a:b]:
             sim.open(n.name)
@@ -43,83 +43,86 @@ def find_places(
                 continue
             for p in pods:
                 if (pinned := leaving.controllers[key].pinned) in leaving.wave_of:
-                    refused[key] = (f"its template names the node {pinned}.", 1)
+                    unschedulable[key] = (f"its pod template sets nodeName: {pinned}.", 1)
                     continue
-                before, count = refused.get(key, ("", 0))
+                before, count = unschedulable.get(key, ("", 0))
                 if before and not p.claims:
-                    refused[key] = (before, count + 1)
+                    unschedulable[key] = (before, count + 1)
                     continue
-                beside = method in SURGES and key not in found.one_at_a_time
+                surge = method in SURGES and key not in placements.one_at_a_time
                 try:
-                    found.nodes[p.key], crowded = _place(sim, p, beside)
-                except Refusal as no:
-                    refused[key] = (no.why, count + 1)
-                    if beside:  # nor is there one beside the first
-                        found.one_at_a_time[key] = no.why
+                    placements.nodes[p.key], surge_problem = _place(sim, p, surge)
+                except Refusal as error:
+                    unschedulable[key] = (error.why, count + 1)
+                    if surge:  # A surge pod cannot fit either.
+                        placements.one_at_a_time[key] = error.why
                     continue
-                if crowded:
-                    found.one_at_a_time[key] = crowded
+                if surge_problem:
+                    placements.one_at_a_time[key] = surge_problem
         for name in scenario.old[a:b]:
             sim.retire(name)
     sim.check()
-    found.obstacles = [
+    placements.obstacles = [
         _no_place(key, why, count, serving=any(p.ready for p in leaving.moving[key]))
-        for key, (why, count) in refused.items()
+        for key, (why, count) in unschedulable.items()
     ]
-    return found
+    return placements
 
 
 def _place(sim: Simulation, pod: Pod, beside: bool) -> tuple[str, str]:
-    """Place the successor of a pod, `beside` it where there is room for both.
+    """Place the replacement of a pod. If `beside` is set, first try while the old pod still runs.
 
-    Return its node, and why there was none while the old pod stood. Raise `Refusal` if there is no
-    node for it even without the old pod, which then stays.
+    Returns:
+        The chosen node, and the reason why a surge was not possible or "".
+
+    Raises:
+        Refusal: No node fits even after the old pod is removed. The old pod is then restored.
     """
-    successor, crowded = f"{pod.key}'", ""
+    replacement, surge_problem = f"{pod.key}'", ""
     if beside:
         try:
-            node = sim.place(successor, pod)
-        except Refusal as no:
-            crowded = no.why
+            node = sim.place(replacement, pod)
+        except Refusal as error:
+            surge_problem = error.why
         else:
             sim.remove(pod.key)
             return node, ""
     sim.remove(pod.key)
     try:
-        return sim.place(successor, pod), crowded
+        return sim.place(replacement, pod), surge_problem
     except Refusal:
         sim.count(pod.key, pod, pod.node)
         raise
 
 
 def _no_place(key: str, why: str, count: int, *, serving: bool) -> Obstacle:
-    pods = f"{count} of its pods" if count > 1 else "a pod of it"
+    pods = f"{count} of its pods" if count > 1 else "one of its pods"
     return Obstacle(
         code="W104",
         workload=key,
         forever=True,
-        message=f"{pods} would find no place once the old nodes are closed: {why}",
-        remedy="Give it room or loosen the rule that keeps it out, before any node is closed.",
+        message=f"{pods} cannot be scheduled once the old nodes are cordoned: {why}",
+        remedy="Add capacity or relax the scheduling constraint before the upgrade.",
         severity=Severity.BLOCKER if serving else Severity.WARNING,
     )
 
 
 def _simulation(leaving: Leaving, around: Surroundings) -> Simulation:
-    """Return the scheduler over today's nodes and pods, with the nodes that go closed.
+    """Return a scheduler simulation of the current cluster, with the old nodes cordoned.
 
-    A new node that is not there yet holds what will run on it in any case: DaemonSets' pods and the
-    static pods of the node that it replaces. Others may want to be beside them (Hubble's relay
-    beside Cilium's agent).
+    A new node that does not exist yet is given its DaemonSet pods and the static pods of the node
+    that it replaces. Other pods may have an affinity to those, as Hubble Relay has to the Cilium
+    agent.
     """
     f, s = leaving.facts, leaving.scenario
     known = {n.name for n in f.nodes}
     assumed = [n for n in s.new if n.name not in known]
-    closed = [
+    existing = [
         structs.replace(n, taints=(*n.taints, marks.CLOSED)) if n.name in leaving.wave_of else n
         for n in f.nodes
     ]
     sim = Simulation(
-        [*closed, *assumed],
+        [*existing, *assumed],
         leaving.staying,
         claims=around.claims,
         volumes=around.volumes,
@@ -136,10 +139,10 @@ def _simulation(leaving: Leaving, around: Surroundings) -> Simulation:
         for c in f.controllers
         if c.kind == "DaemonSet"
     ]
-    before = dict(zip((n.name for n in s.new), s.old, strict=False))
+    predecessor = dict(zip((n.name for n in s.new), s.old, strict=False))
     for n in assumed:
-        own = (d for d in daemons if not admits(n, d.shape, DAEMON_TOLERATIONS))
-        live += ((n.name, p) for p in (*own, *static[before[n.name]]))
+        daemon_pods = (d for d in daemons if not admits(n, d.shape, DAEMON_TOLERATIONS))
+        live += ((n.name, p) for p in (*daemon_pods, *static[predecessor[n.name]]))
     sim.learn(p for _, p in live)
     for node, p in live:
         sim.count(p.key if p.node == node else f"{p.key} on {node}", p, node)

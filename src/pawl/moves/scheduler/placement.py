@@ -1,13 +1,12 @@
-"""A simulation of the scheduler over the nodes that may take pods: does everything find a place?
+"""Simulates the default Kubernetes scheduler.
 
-It knows what the default scheduler filters by: taints, node selectors and affinity, requests, pods
-a node, host ports, inter-pod (anti-)affinity in both directions, spread with DoNotSchedule, the
-nodes that a volume can be reached from and the volumes that a node can attach. Of the nodes that
-remain it takes the least loaded, as the scheduler does by default. It never places more on a node
-than fits (`check` proves it), it does not preempt, and it knows no extenders.
+The simulation applies these filters: taints, node selectors and affinity, resource requests, pods
+per node, host ports, inter-pod affinity and anti-affinity in both directions, topology spread with
+DoNotSchedule, volume topology, and volume attach limits. Like the scheduler, it chooses the least
+loaded of the feasible nodes. Preemption and scheduler extenders are not simulated.
 
-Pods that are on other nodes already count in every topology. A node that is closed but still there
-is a domain of a spread constraint unless that says `nodeTaintsPolicy: Honor`.
+Existing pods count toward all topology rules. A cordoned node remains a domain of a spread
+constraint, unless the constraint sets `nodeTaintsPolicy: Honor`.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from pawl.workloads.quantity import cpu, size
 
 
 class Refusal(Exception):
-    """No node takes the pod; `why` is the sentence."""
+    """No node is feasible for the pod. `why` summarizes the reasons."""
 
     def __init__(self, why: str) -> None:
         self.why = why
@@ -31,9 +30,10 @@ class Refusal(Exception):
 
 
 class Simulation:
-    """The nodes with their room, and every pod that is somewhere.
+    """The simulated nodes, their free resources, and the pods on them.
 
-    `open_to` names the nodes that may take pods; the others only count in topologies."""
+    `open_to` names the schedulable nodes. The other nodes only count toward topology rules.
+    """
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class Simulation:
             insort(self._order, (self._load[i], i))
 
     def retire(self, name: str) -> None:
-        """Remove the node and its domains."""
+        """Remove a node from the simulation and from its topology domains."""
         i = self._index[name]
         if self._open[i]:
             self._open[i] = False
@@ -108,14 +108,15 @@ class Simulation:
             self._load[i] = self._loaded(i)
             insort(self._order, (self._load[i], i))
 
-    # -- pods that are somewhere already -----------------------------------------------------
+    # -- existing pods -----------------------------------------------------------------------
 
     def learn(self, pods: Iterable[Pod]) -> None:
-        """Register the placement rules of all pods; call it once, before any is counted."""
+        """Register the affinity and spread rules of all pods. Call this once, before adding
+        pods."""
         self._topology.learn(pods)
 
     def count(self, key: str, pod: Pod, node: str) -> None:
-        """Count a pod that runs on `node`."""
+        """Add a pod that already runs on `node`. Pods on unknown nodes are ignored."""
         i = self._index.get(node)
         if i is not None:
             self._put(key, pod, i)
@@ -151,7 +152,8 @@ class Simulation:
         return found
 
     def _reachable(self, pod: Pod) -> list[tuple[str, tuple[NodeTerm, ...]]]:
-        """Return the pod's claims that tie it to nodes, each with these nodes."""
+        """Return each claim that restricts the pod to certain nodes, with its node selector
+        terms."""
         found = []
         for name in pod.claims:
             claim = self._claims.get(f"{pod.namespace}/{name}")
@@ -161,26 +163,30 @@ class Simulation:
                 volume = self._volumes.get(claim.volume)
                 if volume is not None and volume.node_terms:
                     found.append((name, volume.node_terms))
-            elif (made := self._classes.get(claim.storage_class)) and made.topologies:
-                found.append((name, made.topologies))
+            elif (
+                storage_class := self._classes.get(claim.storage_class)
+            ) and storage_class.topologies:
+                found.append((name, storage_class.topologies))
         return found
 
     # -- placing -----------------------------------------------------------------------------
 
     def place(self, key: str, pod: Pod) -> str:
-        """Put the pod on the least loaded node that takes it, and return that node's name.
+        """Bind the pod to the least loaded feasible node, and return the node's name.
 
-        Raises `Refusal` with a sentence that counts the reasons over all open nodes."""
+        Raises:
+            Refusal: No node is feasible. The message counts the nodes for each reason.
+        """
         profile = self._topology.profile(pod)
-        tied = self._reachable(pod)
+        volume_terms = self._reachable(pod)
         attach = self._to_attach(pod)
         eligible = profile.eligible
         for _, i in self._order:
-            if eligible[i] and not self._objection(profile, i, tied, attach):
+            if eligible[i] and not self._objection(profile, i, volume_terms, attach):
                 self._put(key, pod, i)
                 self._chosen.add(i)
                 return self.nodes[i].name
-        raise Refusal(self._why(pod, profile, tied, attach))
+        raise Refusal(self._why(pod, profile, volume_terms, attach))
 
     def _objection(
         self,
@@ -191,7 +197,7 @@ class Simulation:
     ) -> str:
         s, node = profile.shape, self.nodes[i]
         if self._count[i] >= node.pods:
-            return "have no pod slot left"
+            return "have no free pod slots"
         if s.cpu and self._cpu[i] + s.cpu > node.cpu:
             return "have too little CPU"
         if s.memory and self._memory[i] + s.memory > node.memory:
@@ -202,7 +208,7 @@ class Simulation:
             if self._extended[i].get(name, 0) + amount > dict(node.extended).get(name, 0):
                 return f"have too little {name}"
         if s.host_ports and not self._ports[i].isdisjoint(s.host_ports):
-            return "have its host port in use"
+            return "already use its host port"
         for claim, terms in tied:
             if not any(t.matches(node) for t in terms):
                 return f"cannot reach the volume of claim {claim}"
@@ -210,7 +216,7 @@ class Simulation:
             limit = self._limits[i].get(driver)
             held = self._attached[i].get(driver, ())
             if limit is not None and volume not in held and len(held) >= limit:
-                return f"have no attach slot of {driver} left"
+                return f"have reached the volume attach limit of {driver}"
         return self._topology.objection(profile, i)
 
     def _why(
@@ -220,29 +226,29 @@ class Simulation:
         tied: Sequence[tuple[str, tuple[NodeTerm, ...]]],
         attach: Sequence[tuple[str, str]],
     ) -> str:
-        counted: Counter[str] = Counter()
+        counts: Counter[str] = Counter()
         for _, i in self._order:
-            said = admits(self.nodes[i], pod.shape) or self._objection(profile, i, tied, attach)
-            counted[said] += 1
-        said = "; ".join(
+            reason = admits(self.nodes[i], pod.shape) or self._objection(profile, i, tied, attach)
+            counts[reason] += 1
+        reason = "; ".join(
             f"{count} {self._detail(what, pod.shape)}"
-            for what, count in sorted(counted.items(), key=lambda x: (-x[1], x[0]))
+            for what, count in sorted(counts.items(), key=lambda x: (-x[1], x[0]))
         )
-        return f"0 of {len(self._order)} open nodes take it: {said or 'there is none'}."
+        return f"0 of {len(self._order)} schedulable nodes fit: {reason or 'no such node exists'}."
 
     def _detail(self, what: str, s: Shape) -> str:
         if what == "have too little CPU":
-            most = max(self.nodes[i].cpu - self._cpu[i] for _, i in self._order)
-            return f"{what} (it asks for {cpu(s.cpu)}, the most that is free is {cpu(most)})"
+            most_free = max(self.nodes[i].cpu - self._cpu[i] for _, i in self._order)
+            return f"{what} (requested: {cpu(s.cpu)}, most free on one node: {cpu(most_free)})"
         if what == "have too little memory":
-            most = max(self.nodes[i].memory - self._memory[i] for _, i in self._order)
-            return f"{what} (it asks for {size(s.memory)}, the most that is free is {size(most)})"
+            most_free = max(self.nodes[i].memory - self._memory[i] for _, i in self._order)
+            return f"{what} (requested: {size(s.memory)}, most free on one node: {size(most_free)})"
         return what
 
-    # -- proof -------------------------------------------------------------------------------
+    # -- self-check --------------------------------------------------------------------------
 
     def check(self) -> None:
-        """Assert that no node on which a pod was placed holds more than it can."""
+        """Assert that the simulation has not overcommitted any node on which it placed a pod."""
         for i in self._chosen:
             node = self.nodes[i]
             assert self._count[i] <= node.pods, node.name

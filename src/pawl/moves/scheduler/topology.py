@@ -1,7 +1,7 @@
-"""Who is where, for pods that mind: inter-pod (anti-)affinity in both directions, and spread.
+"""Evaluates inter-pod affinity, anti-affinity and topology spread for the scheduler simulation.
 
-A rule is compiled once, over all nodes; after that every pod that comes or goes changes a few
-counts, and a question about a node is a few look-ups. Pods that no rule can tell apart share a
+Each rule is compiled once for all nodes. After that, adding or removing a pod updates a few
+counters, and checking a node takes a few lookups. Pods that all rules treat alike share a
 `Profile`.
 """
 
@@ -16,7 +16,7 @@ from pawl.workloads.facts import Node, Pod, PodTerm, Selector, Shape, Spread
 
 
 class Tally:
-    """How many pods of a kind are in each domain, and in the emptiest one."""
+    """The number of matching pods in each topology domain, with fast access to the minimum."""
 
     __slots__ = ("_levels", "_low", "counts")
 
@@ -50,7 +50,7 @@ class Tally:
 
     @property
     def low(self) -> int:
-        """Return the count of the emptiest domain, 0 if there is none."""
+        """The pod count of the emptiest domain, or 0 if there are no domains."""
         if not self.counts:
             return 0
         while not self._levels[self._low]:
@@ -60,7 +60,11 @@ class Tally:
 
 @dataclass(slots=True, eq=False)
 class Term:
-    """A (anti-)affinity term with its two tallies: pods that match it, and pods that bear it."""
+    """An affinity or anti-affinity term, with pod counts by topology domain.
+
+    `values` is the domain of each node. `match` counts the pods that the term selects, and `bear`
+    counts the pods that declare it as an anti-affinity.
+    """
 
     term: PodTerm
     values: list[str | None]
@@ -73,32 +77,32 @@ class Spreading:
     spread: Spread
     selector: Selector
     values: list[str | None]
-    """The domain of each node, None where the node does not count."""
+    """The topology domain of each node, or None if the constraint ignores the node."""
     tally: Tally
     members: Counter[str]
-    """Nodes of each domain."""
+    """The number of nodes in each domain."""
 
 
 @dataclass(slots=True, eq=False)
 class Profile:
-    """Pods that the simulation cannot tell apart, but by their claims."""
+    """The scheduling properties shared by pods that differ only in their volume claims."""
 
     shape: Shape
     matched: list[Term]
-    """Terms of anybody that these pods match."""
+    """The terms of any pod that select these pods."""
     near: list[Term]
     apart: list[Term]
     repels: list[Term]
-    """Anti-affinity terms, of anybody, that these pods match."""
+    """The anti-affinity terms of any pod that select these pods."""
     spreads: list[tuple[Spreading, bool]]
-    """Own constraints, and whether the pod counts itself."""
+    """The spread constraints of these pods, each with whether it selects the pods themselves."""
     counted: list[Spreading]
-    """Constraints of anybody that count these pods."""
+    """The spread constraints of any pod that count these pods."""
     eligible: bytes
 
 
 class Topology:
-    """The domains of all nodes, and the counts of every rule in them."""
+    """The topology domains of all nodes, and the pod counts of every rule in each domain."""
 
     def __init__(self, nodes: Sequence[Node]) -> None:
         self._nodes = nodes
@@ -112,7 +116,8 @@ class Topology:
         self._eligible: dict[object, bytes] = {}
 
     def learn(self, pods: Iterable[Pod]) -> None:
-        """Register the placement rules of all pods; call it once, before any is counted."""
+        """Register the affinity and spread rules of all pods. Call this once, before adding
+        pods."""
         for p in pods:
             for term in (*p.shape.affinity, *p.shape.anti_affinity):
                 self._term(term)
@@ -122,7 +127,7 @@ class Topology:
                 self._spreading(p, s)
 
     def retire(self, i: int) -> None:
-        """Remove the node from all domains."""
+        """Remove the node with index `i` from all topology domains."""
         self._here[i] = False
         for s in self._spread.values():
             value, s.values[i] = s.values[i], None
@@ -134,7 +139,7 @@ class Topology:
             t.values[i] = None
 
     def count(self, profile: Profile, i: int, by: int) -> None:
-        """Add so many pods of the profile to the node (or remove them)."""
+        """Add `by` pods with this profile to node `i`. A negative number removes pods."""
         for t in profile.matched:
             if (value := t.values[i]) is not None:
                 t.match[value] = t.match.get(value, 0) + by
@@ -146,15 +151,15 @@ class Topology:
                 s.tally.add(value, by)
 
     def objection(self, profile: Profile, i: int) -> str:
-        """Return why a pod of the profile may not run on the node; "" if it may."""
+        """Return why a pod with this profile cannot run on node `i`, or "" if it can."""
         for t in profile.apart:
             value = t.values[i]
             if value is not None and t.match.get(value, 0) > 0:
-                return f"have a pod that its anti-affinity avoids in their {t.term.key}"
+                return f"violate its pod anti-affinity on {t.term.key}"
         for t in profile.repels:
             value = t.values[i]
             if value is not None and t.bear.get(value, 0) > 0:
-                return f"have a pod that avoids it in their {t.term.key}"
+                return f"violate the anti-affinity of an existing pod on {t.term.key}"
         if profile.near:
             first = all(not any(t.match.values()) for t in profile.near) and all(
                 t in profile.matched for t in profile.near
@@ -162,14 +167,14 @@ class Topology:
             for t in profile.near:
                 value = t.values[i]
                 if value is None or (not first and t.match.get(value, 0) <= 0):
-                    return f"have no pod that its affinity wants in their {t.term.key}"
+                    return f"do not satisfy its pod affinity on {t.term.key}"
         for s, itself in profile.spreads:
             value = s.values[i]
             if value is None:
-                return f"have no {s.spread.key} to spread over"
+                return f"lack the topology spread label {s.spread.key}"
             low = s.tally.low if len(s.tally.counts) >= s.spread.min_domains else 0
             if s.tally.counts.get(value, 0) + itself - low > s.spread.max_skew:
-                return f"would break its spread over {s.spread.key}"
+                return f"would violate its topology spread constraint on {s.spread.key}"
         return ""
 
     def _values(self, key: str) -> list[str | None]:
@@ -221,6 +226,7 @@ class Topology:
         return found
 
     def profile(self, pod: Pod) -> Profile:
+        """Return the cached scheduling profile of a pod."""
         identity = (pod.namespace, id(pod.labels), pod.shape)
         found = self._profiles.get(identity)
         if found is not None:
