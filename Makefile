@@ -3,7 +3,7 @@
 .PHONY: help setup demo demo-gitops test test-faults test-full fast pages golden pictures bench clean
 
 help:
-	@echo "make demo    raise a real cluster, upgrade it one minor under load, print the report"
+	@echo "make demo    create a real cluster, upgrade it under load, print the report (FROM=1.36 TO=1.37)"
 	@echo "make demo-gitops  a pull request rolls dev, then prod, and a revert takes it back"
 	@echo "make test    set up all that is needed and pass the tests (root, Debian or Ubuntu)"
 	@echo "make test-faults  run the fault injection suites on real clusters"
@@ -19,7 +19,7 @@ setup:
 	tools/setup
 
 demo:
-	tools/setup run python -m pawl demo
+	tools/setup demo python -m pawl demo $(if $(FROM),--from $(FROM)) $(if $(TO),--to $(TO))
 
 demo-gitops:
 	tools/setup run sh -ec 'PYTHONPATH=src:bench exec python tools/demo-gitops'

@@ -97,15 +97,18 @@ def fetch(
     return anyio.run(run)
 
 
-def test_first_source_that_has_it_serves_and_later_ones_are_not_asked(cache: Cache) -> None:
+def test_first_source_that_has_it_serves_and_later_ones_are_not_asked(
+    cache: Cache, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level("DEBUG", "pawl")
     first, second, third = Shelf("local"), Shelf("download", "kubelet"), Shelf("build", "kubelet")
     lines = Lines()
     artifact = fetch(resolver(cache, first, CACHE, second, third), "kubelet", lines=lines)
     assert artifact.source == "download (download shelf)"
     assert artifact.version == Version(1, 37, 0)
     assert (len(first.asked), len(second.asked), len(third.asked)) == (1, 1, 0)
-    assert "kubelet 1.37.0: not from local: the shelf is empty" in lines.all
-    assert lines.all[-1] == "kubelet 1.37.0: served by download (download shelf)"
+    assert lines.all == ["kubelet 1.37.0: served by download (download shelf)"]
+    assert "kubelet 1.37.0: not from local: the shelf is empty" in caplog.messages
 
 
 def test_second_fetch_is_served_by_the_cache_without_a_word(cache: Cache) -> None:
@@ -342,8 +345,9 @@ def test_settings_order_sources_and_place_the_cache(tmp_path: Path) -> None:
     config = ArtifactsConfig(local=str(tmp_path / "mine"), sources=("cache", "local"))
     store = artifact_store(config, environment={"PAWL_CACHE": str(tmp_path / "c")})
     lines = Lines()
-    fetch(store.resolver, "kubelet", lines=lines)
-    assert lines.all[0] == "kubelet 1.37.0: not from cache: not there yet"
-    assert lines.all[-1].startswith("kubelet 1.37.0: served by local")
+    for _ in range(2):  # the cache comes first, so it serves the second fetch
+        fetch(store.resolver, "kubelet", lines=lines)
+    (served,) = lines.all
+    assert served.startswith("kubelet 1.37.0: served by local")
     with pytest.raises(ConfigError, match="not an absolute path"):
         artifact_store(environment={"PAWL_CACHE": "here"})

@@ -8,21 +8,68 @@ import sys
 import anyio
 import msgspec
 
-from pawl.adapters.artifacts.factory import artifact_store
+from pawl.adapters.artifacts.factory import ArtifactStore, artifact_store
 from pawl.adapters.files import cache_home
 from pawl.app.output.artifact_progress import ProgressLines
 from pawl.lab.cluster import Lab
+from pawl.lab.kubeadm import mirror
+from pawl.lab.machines import host
+from pawl.lab.spec import LabSpec
+from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import LAB_ARTIFACTS
-from pawl.ports.artifacts import Artifact
+from pawl.model.version import Version
+from pawl.ports.artifacts import Artifact, Report
+
+
+def lab_store(*, keep_go_cache: bool = False) -> ArtifactStore:
+    """Return the artifact store for labs, which searches PAWL_LAB_ARTIFACTS first."""
+    config = msgspec.structs.replace(LAB_ARTIFACTS, local=os.environ.get("PAWL_LAB_ARTIFACTS", ""))
+    return artifact_store(config, keep_go_cache=keep_go_cache)
+
+
+def prefetch(lab: LabSpec) -> None:
+    """Fetch the uncached artifacts of a new lab, so that their builds share one Go cache.
+
+    Kubernetes is downloaded while the other components are being built. Raises `ArtifactError`, or
+    `Refused` if this host cannot run the lab.
+    """
+    host.check(monitoring=lab.scrape > 0, cri_o=lab.cri_o > 0)
+    store = lab_store(keep_go_cache=True)
+    needed = [] if lab.layout == "pawl" else mirror.required_artifacts(lab)
+    needed += [artifact for machine in lab.wanted() for artifact in machine.versions.items()]
+    failures: list[ArtifactError] = []
+
+    async def fetch(artifacts: list[tuple[str, str]], report: Report) -> None:
+        try:
+            for name, version in artifacts:
+                if not failures:
+                    await store.resolver.fetch(name, version, progress=report)
+        except ArtifactError as error:
+            failures.append(error)
+
+    async def fetch_missing() -> bool:
+        missing = [
+            (name, version)
+            for name, version in dict.fromkeys(needed)
+            if Version.parse(version) not in await store.resolver.held(name)
+        ]
+        kubernetes = [artifact for artifact in missing if artifact[0] in ("kubernetes", "kubeadm")]
+        with ProgressLines() as report:
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(fetch, kubernetes, report)
+                tasks.start_soon(fetch, [a for a in missing if a not in kubernetes], report)
+        return bool(missing)
+
+    has_fetched = anyio.run(fetch_missing)
+    if failures:
+        raise failures[0]
+    if has_fetched:
+        store.builder.clean()
 
 
 def open_lab(name: str) -> Lab:
-    """Return the lab of that name; downloads for it are reported on standard error.
-
-    PAWL_LAB_ARTIFACTS is searched first.
-    """
-    local = os.environ.get("PAWL_LAB_ARTIFACTS", "")
-    store = artifact_store(msgspec.structs.replace(LAB_ARTIFACTS, local=local))
+    """Return the lab of that name. It reports progress on standard error."""
+    store = lab_store()
 
     def fetch(product: str, version: str) -> Artifact:
         async def get() -> Artifact:

@@ -105,6 +105,8 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     workers: int = 3
     cri_o: int = 0
     """Control planes of kubeadm that run CRI-O in place of containerd: the last ones."""
+    crictl: bool = True
+    """Whether the nodes of a kubeadm lab have the cri-tools package."""
     encryption: bool = False
     scrape: float = 0.0
     """Seconds between two readings of the lab's Prometheus; 0 for a lab without one."""

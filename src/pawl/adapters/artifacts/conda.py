@@ -60,7 +60,15 @@ class CondaForge:
     name = "conda-forge"
     place = "micromamba"
 
-    def __init__(self, *, channel: str = "conda-forge", micromamba: str = "micromamba") -> None:
+    def __init__(
+        self,
+        index_cache: Path | None = None,
+        *,
+        channel: str = "conda-forge",
+        micromamba: str = "micromamba",
+    ) -> None:
+        """`index_cache` keeps the channel's index, which takes longer to load than a package."""
+        self._index_cache = index_cache
         self._channel = channel
         self._micromamba = micromamba
 
@@ -115,6 +123,11 @@ class CondaForge:
         """Run micromamba with `root` as its cache, and return its output or raise GivesWay."""
         if not self.is_installed:
             raise GivesWay("micromamba is not installed")
+        link = root / "pkgs" / "cache"
+        if self._index_cache and not link.is_symlink():
+            self._index_cache.mkdir(parents=True, exist_ok=True)
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(self._index_cache)
         command = [self._micromamba, *arguments, "--root-prefix", str(root)]
         command += ["--override-channels", "--channel", self._channel]
         started = time.monotonic()

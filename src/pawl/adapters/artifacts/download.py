@@ -140,7 +140,8 @@ class OfficialRelease:
                 "mirror). Once Kubernetes itself published a signature that did not fit (1.35.0, "
                 f"kubernetes#135858). Where you know the file to be right, {WAYS_OUT}."
             ) from error
-        fetch.report(ArtifactProgress(text=f"{name} {request.version}: signed by Kubernetes"))
+        text = f"{name} {request.version}: signed by Kubernetes"
+        fetch.report(ArtifactProgress(text=text, passing=True))
         return Files({name: target}, "the signature of the Kubernetes release process")
 
 

@@ -52,6 +52,7 @@ class ArtifactStore:
         These are the cached releases and those that a configured source offers now. The query uses
         the network and can take some seconds.
         """
+        self.cache.prepare()  # with its permissions, before a source stores an index there
         found = {*await self.resolver.held("kubernetes")} & {*await self.resolver.held("kubeadm")}
         for source in self.prebuilt_sources:
             found |= await source.releases()
@@ -83,7 +84,7 @@ def artifact_store(
     known: dict[str, Source | str] = {
         CACHE: CACHE,
         "build": builder,
-        "conda-forge": CondaForge(),
+        "conda-forge": CondaForge(root / "conda-index"),
         "download": OfficialRelease(
             reach,
             kubernetes=environment.get("PAWL_KUBERNETES_RELEASES", KUBERNETES_RELEASES),

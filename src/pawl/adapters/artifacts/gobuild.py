@@ -122,7 +122,7 @@ class GoModules:
             # Upstream's own go.sum: every module it pins is checked against what its authors saw.
             (work / "go.sum").write_text(sums)
             packages = main_packages(request.components)
-            report(ArtifactProgress(text=f"building {request} from Go modules"))
+            report(ArtifactProgress(text=f"building {request} from Go modules", passing=True))
             counter = PackageCounter(f"building {request.project} {request.version}", report)
             listed = await go.run(
                 *("list", "-mod=mod", "-trimpath", "-deps", "-f", "{{.Stale}}"),
@@ -164,7 +164,7 @@ class GoModules:
         module lies."""
         modules = upstream_modules(request.project, request.components)
         wanted = [f"{module}@v{request.version}" for module in modules]
-        report(ArtifactProgress(text=f"downloading {', '.join(wanted)}"))
+        report(ArtifactProgress(text=f"downloading {', '.join(wanted)}", passing=True))
         out = await go.run("mod", "download", "-json", *wanted, may_fail=True)
         texts: dict[str, str] = {}
         sums: list[str] = []

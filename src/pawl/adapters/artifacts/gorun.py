@@ -171,7 +171,7 @@ class PackageCounter:
             if name not in self._linked and path.is_file():
                 self._linked.add(name)
                 done = f"{len(self._linked)} of {len(programs)} programs"
-                self._report(ArtifactProgress(text=f"built {name} ({done})"))
+                self._say(f"built {name} ({done})")
 
     def _say(self, text: str, eta: float | None = None) -> None:
         self._report(ArtifactProgress(text=text, eta=eta, passing=True))

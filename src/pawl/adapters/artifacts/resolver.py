@@ -9,6 +9,7 @@ Unofficial builds share the cache, but are served only if their source is in the
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -22,6 +23,8 @@ from pawl.adapters.files import remove_tree, turn
 from pawl.model.errors import ArtifactError
 from pawl.model.version import Version
 from pawl.ports.artifacts import Artifact, ArtifactProgress, Report, silent
+
+log = logging.getLogger(__name__)
 
 CACHE = "cache"
 """The word for the cache in the order of sources; it is not a Source, all others end in it."""
@@ -82,7 +85,7 @@ class Resolver:
             except GivesWay as reason:
                 name = source if isinstance(source, str) else source.name
                 reasons.append(f"{name}: {reason}")
-                progress(ArtifactProgress(text=f"{component} {wanted}: not from {name}: {reason}"))
+                log.debug("%s %s: not from %s: %s", component, wanted, name, reason)
                 continue
             got |= served
             request = request.without(tuple(served))

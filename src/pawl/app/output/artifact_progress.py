@@ -10,7 +10,7 @@ from rich.text import Text
 from pawl.app.output import terminal
 from pawl.ports.artifacts import ArtifactProgress
 
-EVERY = 10.0
+EVERY = 30.0
 """Seconds between two passing lines when standard error is no terminal (a CI log)."""
 
 
@@ -19,7 +19,7 @@ class ProgressLines:
 
     def __init__(self) -> None:
         self._console = terminal.console(stderr=True, soft_wrap=True)
-        self._said = -EVERY
+        self._said = time.monotonic()
         self._status: Status | None = None
 
     def __enter__(self) -> ProgressLines:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -17,28 +18,19 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Annotated, Literal, NamedTuple
+from typing import Annotated, Literal
 
+import anyio
 from cyclopts import Parameter
 
 from pawl.cli.options import SWITCH
+from pawl.lab.demo_releases import Choice, choose
+from pawl.lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, default_etcd
+from pawl.lab.labs import lab_store
 from pawl.lab.store import LabDir, default_root
-from pawl.lab.versions import intermediate_releases, resolve
+from pawl.lab.versions import ETCD, intermediate_releases, resolve
 from pawl.model.errors import PawlError
-
-
-class Kind(NamedTuple):
-    """A cluster that the demo can show. `etcd`: the releases that it starts with and goes to."""
-
-    options: tuple[str, ...]
-    etcd: tuple[str, str]
-    node_strategy: str
-
-
-KINDS = {
-    "kubeadm": Kind(("--layout", "kubeadm"), ("3.6.8", "3.6.14"), "in-place"),
-    "systemd": Kind(("--monitoring",), ("3.5.33", "3.6.14"), "replace"),
-}
+from pawl.model.version import Minor
 
 
 class Stopped(Exception):
@@ -61,23 +53,37 @@ class Narrator:
         print(f"\n=== {int(elapsed) // 60}:{int(elapsed) % 60:02d}  {text}", flush=True)
 
     def run(
-        self, *words: str, program: str = "pawl", may_fail: bool = False, first: bool = False
-    ) -> None:
-        """Run one command, of pawl or of another program, and print it before. `first`: on these
-        processors, as if it had a machine of its own; what it starts here comes first too."""
+        self,
+        *words: str,
+        program: str = "pawl",
+        may_fail: bool = False,
+        first: bool = False,
+        capture_errors: bool = False,
+    ) -> tuple[int, str]:
+        """Print and run a command, and return its exit code and captured standard error.
+
+        `first` raises the command's CPU priority, as if it had a machine of its own.
+        """
         print(f"$ {program} {shlex.join(words)}", flush=True)
         command = [sys.executable, "-m", "pawl"] if program == "pawl" else [program]
-        self.child = subprocess.Popen([*command, *words], start_new_session=True)
+        self.child = subprocess.Popen(
+            [*command, *words],
+            start_new_session=True,
+            stderr=subprocess.PIPE if capture_errors else None,
+        )
         if first:
             with suppress(OSError):  # a container may not, or Linux does not share by session
                 os.setpriority(os.PRIO_PROCESS, self.child.pid, -10)
                 Path(f"/proc/{self.child.pid}/autogroup").write_text("-10")
-        code = self.child.wait()
+        errors = (self.child.communicate()[1] or b"").decode(errors="replace")
+        print(errors, end="", file=sys.stderr, flush=True)
+        code = self.child.returncode
         self.child = None
         if self.stopping:
             raise Stopped(130)
         if code and not may_fail:
             raise Stopped(code)
+        return code, errors
 
     @contextmanager
     def forwarding_signals(self) -> Iterator[None]:
@@ -101,21 +107,21 @@ def demo(
     *,
     name: str = "demo",
     layout: Literal["kubeadm", "systemd"] = "kubeadm",
-    from_: Annotated[str, Parameter(name="--from")] = "1.36.0",
-    to: str = "1.37.0",
+    from_: Annotated[str, Parameter(name="--from")] = "",
+    to: str = "",
     etcd_from: str = "",
     etcd_to: str = "",
     workers: int = 2,
     node_strategy: Literal["replace", "in-place"] | None = None,
     keep: Annotated[bool, SWITCH] = False,
 ) -> int:
-    """Raise a lab, upgrade it one minor under load, print the report, take the lab down.
+    """Create a test cluster, upgrade it under load, print the report, and delete the cluster.
 
     For example:
 
         pawl demo
         pawl demo --keep              # leaves the lab for you to look around
-        pawl demo --etcd-to 3.7.0     # on through the next minor of etcd
+        pawl demo --from 1.36 --to 1.37
         pawl demo --layout systemd    # components as units; workers are replaced
 
     Parameters
@@ -126,13 +132,14 @@ def demo(
         How the cluster is laid out: by kubeadm, with static pods and packages, or as plain binaries
         in systemd units, with a Prometheus beside it.
     from_
-        The Kubernetes release that the lab starts with.
+        The initial Kubernetes version. By default the demo uses the newest pair of minor versions
+        that needs no Kubernetes build.
     to
-        The release to go to, one minor up.
+        The target Kubernetes version. The default is the next minor version.
     etcd_from
-        The etcd release that the lab starts with; kubeadm brings its own.
+        The initial etcd version. The default depends on the layout and on Kubernetes.
     etcd_to
-        The etcd release to go to; by default one that goes with the layout.
+        The target etcd version. The default depends on the layout and on Kubernetes.
     workers
         How many worker machines.
     node_strategy
@@ -143,19 +150,22 @@ def demo(
     """
     if os.geteuid() != 0:
         raise PawlError("the demo makes machines and network namespaces: run it as root")
-    if layout == "kubeadm" and (etcd_from or node_strategy == "replace"):
-        raise PawlError("--layout kubeadm brings its own etcd, and its nodes are upgraded in place")
-    kind = KINDS[layout]
-    kind = Kind(
-        options=(*kind.options, "--workers", str(workers)),
-        etcd=(etcd_from or kind.etcd[0], etcd_to or kind.etcd[1]),
-        node_strategy=node_strategy or kind.node_strategy,
-    )
+    if layout == "kubeadm" and node_strategy == "replace":
+        raise PawlError("--node-strategy replace requires --layout systemd")
+    releases = choose(from_, to, lambda: anyio.run(lab_store().prebuilt_releases))
+    print(f"The demo upgrades Kubernetes {releases.source} to {releases.target}. {releases.reason}")
+    if layout == "kubeadm":
+        etcd = (default_etcd(releases.source), default_etcd(releases.target))
+    else:
+        etcd = (ETCD["3.5"], ETCD["3.6"])
+    etcd = (resolve("etcd", etcd_from or etcd[0]), resolve("etcd", etcd_to or etcd[1]))
+    options = ["--workers", str(workers), *_lab_options(layout, releases, etcd)]
+    strategy = node_strategy or ("in-place" if layout == "kubeadm" else "replace")
     narrator = Narrator()
     code = 0
     with narrator.forwarding_signals():
         try:
-            _upgrade(narrator, name, (from_, to), kind)
+            _upgrade(narrator, name, releases, etcd, options, strategy)
         except Stopped as stopped:
             code = stopped.code
             print(f"\nthe demo stopped (exit code {code})", file=sys.stderr)
@@ -171,31 +181,72 @@ def demo(
     return code
 
 
-def _upgrade(narrator: Narrator, name: str, kubernetes: tuple[str, str], kind: Kind) -> None:
-    etcd = kind.etcd
-    narrator.title(f"A real cluster: Kubernetes {kubernetes[0]}, etcd {etcd[0]}")
+def _lab_options(layout: str, releases: Choice, etcd: tuple[str, str]) -> list[str]:
+    """Return the options of `pawl lab up` that depend on the layout."""
+    if layout != "kubeadm":
+        return ["--monitoring"]
+    first, last = map(Minor.parse, etcd)
+    passed = [release for minor, release in ETCD.items() if first <= Minor.parse(minor) < last]
+    options = ["--layout", "kubeadm", "--to", releases.target]
+    options += [f"--etcd-to={release}" for release in (*passed, etcd[1]) if release != etcd[0]]
+    if Minor.parse(releases.source) >= CRICTL_OPTIONAL_SINCE:
+        options.append("--no-crictl")  # saves a build, because pawl can use ctr instead
+    return options
+
+
+def _plan(narrator: Narrator, config: str, releases: Choice, *options: str) -> None:
+    """Run `pawl plan`, and acknowledge the release notes that block the plan."""
+    command = ("plan", "--config", config, "--to", releases.target, *options)
+    code, errors = narrator.run(*command, may_fail=True, capture_errors=True)
+    if not code:
+        return
+    notes = dict.fromkeys(re.findall(r"--ack ([\w.-]+)", errors))
+    if not notes:
+        raise Stopped(code)
+    narrator.title("Acknowledge the release notes (the demo does this for you)")
     narrator.run(
-        *("lab", "up", "--name", name, "--kubernetes", kubernetes[0], "--etcd", etcd[0]),
-        *kind.options,
+        *("changelog", str(Minor.parse(releases.source)), str(Minor.parse(releases.target))),
+        *(f"--ack={note}" for note in notes),
+        *("--by", "demo", "--note", "does not apply to the lab", "--config", config),
+        may_fail=True,
+    )
+    narrator.run(*command)
+
+
+def _upgrade(
+    narrator: Narrator,
+    name: str,
+    releases: Choice,
+    etcd: tuple[str, str],
+    lab_options: list[str],
+    node_strategy: str,
+) -> None:
+    narrator.title(f"Create a cluster: Kubernetes {releases.source}, etcd {etcd[0]}")
+    narrator.run(
+        *("lab", "up", "--name", name, "--kubernetes", releases.source, "--etcd", etcd[0]),
+        *lab_options,
     )
     config = str(LabDir(default_root(), name).config)
-    narrator.title("What runs now")
+    narrator.title("Show the cluster's status")
     narrator.run("status", "--config", config)
-    narrator.title(f"The plan: to Kubernetes {kubernetes[1]} and etcd {etcd[1]}")
+    narrator.title(f"Plan the upgrade to Kubernetes {releases.target} and etcd {etcd[1]}")
     plan = Path(config).parent / "plan.json"
-    narrator.run(
-        *("plan", "--config", config, "--to", resolve("kubernetes", kubernetes[1])),
-        *("--etcd", resolve("etcd", etcd[1]), *intermediate_releases(*etcd)),
-        *("--strategy", f"nodes={kind.node_strategy}", "--out", str(plan)),
+    _plan(
+        narrator,
+        config,
+        releases,
+        *("--etcd", etcd[1], *intermediate_releases(*etcd)),
+        *intermediate_releases(releases.source, releases.target),
+        *("--strategy", f"nodes={node_strategy}", "--out", str(plan)),
     )
     made = json.loads(plan.read_text())
     digest, gates = made["digest"], [s["approval"] for s in made["steps"] if s.get("approval")]
-    narrator.title("A person approves it (the demo does, on your behalf)")
+    narrator.title("Approve the plan (the demo does this for you)")
     narrator.run("approve", digest[:12], "plan", *dict.fromkeys(gates), "--config", config)
-    narrator.title("The run, with the prober watching from outside")
-    in_place = kind.node_strategy == "in-place"  # else it starts machines
+    narrator.title("Run the upgrade while the prober measures user impact")
+    in_place = node_strategy == "in-place"  # else it starts machines
     narrator.run("run", digest[:12], "--config", config, first=in_place)
-    narrator.title("The proof")
+    narrator.title("Print the report")
     # Its exit code is a verdict on this machine's figures, not on whether the demo worked.
     out = str(Path.cwd() / f"pawl-report-{name}")
     narrator.run("report", "--config", config, "--out", out, may_fail=True)

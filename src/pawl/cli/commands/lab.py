@@ -13,13 +13,14 @@ from cyclopts import App, Parameter
 from pawl.cli.options import Format, Output
 from pawl.cli.tabular import emit
 from pawl.lab import load as traffic
-from pawl.lab.kubeadm.releases import by_kubeadm, default_etcd
-from pawl.lab.labs import open_lab
+from pawl.lab.kubeadm.releases import CRICTL_OPTIONAL_SINCE, by_kubeadm, default_etcd
+from pawl.lab.labs import open_lab, prefetch
 from pawl.lab.machines.addressing import capacity
 from pawl.lab.spec import LabRole, LabSpec, Layout, Topology
 from pawl.lab.store import default_root, labs
 from pawl.lab.versions import resolve
 from pawl.model.errors import ConfigError
+from pawl.model.version import Minor
 
 Name = Annotated[str, Parameter(name="--name", help="Which lab.")]
 Machine = Annotated[str, Parameter(help="Its name.")]
@@ -71,6 +72,9 @@ def up(
     cri_o: Annotated[
         int, Parameter(help="Control planes of kubeadm with CRI-O, not containerd: the last ones.")
     ] = 0,
+    crictl: Annotated[
+        bool, Parameter(help="Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.")
+    ] = True,
     encryption: Annotated[bool, Parameter(help="Encrypt Secrets at rest.", negative=())] = False,
     monitoring: Annotated[
         bool, Parameter(help="A Prometheus on a machine of its own.", negative=())
@@ -112,9 +116,15 @@ def up(
         problems.append("--to and --etcd-to require --layout kubeadm or kubespray")
     if not 0 <= cri_o <= (control_planes if layout == "kubeadm" else 0):
         problems.append(f"--cri-o {cri_o}: only for control planes of --layout kubeadm")
+    kubernetes = resolve("kubernetes", kubernetes)
+    needs_crictl = layout != "kubeadm" or cri_o or Minor.parse(kubernetes) < CRICTL_OPTIONAL_SINCE
+    if needs_crictl and not crictl:
+        problems.append(
+            f"--no-crictl requires --layout kubeadm, containerd and Kubernetes "
+            f"{CRICTL_OPTIONAL_SINCE} or newer"
+        )
     if problems:
         raise ConfigError("pawl lab up", problems)
-    kubernetes = resolve("kubernetes", kubernetes)
     etcd = etcd or (ETCD_DEFAULT[1] if layout == "pawl" else default_etcd(kubernetes))
     wanted = LabSpec(
         name=name,
@@ -125,6 +135,7 @@ def up(
         etcd_members=etcd_members,
         workers=workers,
         cri_o=cri_o,
+        crictl=crictl,
         encryption=encryption,
         scrape=scrape if monitoring else 0.0,
     )
@@ -134,6 +145,8 @@ def up(
     if name in labs(default_root()):
         for line in kept(lab.spec, wanted):
             print(line, file=sys.stderr)
+    else:
+        prefetch(wanted)
     lab.up(wanted)
 
 
@@ -146,6 +159,7 @@ SETTINGS = (
     "etcd_members",
     "workers",
     "cri_o",
+    "crictl",
     "encryption",
     "scrape",
 )

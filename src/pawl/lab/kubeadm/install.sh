@@ -16,5 +16,6 @@ mount --bind "$packages" "$below/machine/mnt"
 # shellcheck disable=SC2016 # the inner shell expands these
 chroot "$below/machine" sh -ec '
     export DEBIAN_FRONTEND=noninteractive
-    dpkg --force-unsafe-io --install /mnt/cri-tools_*.deb /mnt/kube*_"$1"_*.deb
-    apt-mark hold cri-tools kubeadm kubectl kubelet' sh "$version"
+    files=$(find /mnt -name "cri-tools_*" -o -name "kube*_$1_*")
+    dpkg --force-unsafe-io --install $files
+    apt-mark hold $(for package in $files; do dpkg-deb --field "$package" Package; done)' sh "$version"

@@ -27,7 +27,7 @@ def required_artifacts(lab: LabSpec) -> list[tuple[str, str]]:
     return [
         *((name, version) for version in lab.releases for name in ("kubernetes", "kubeadm")),
         *(("etcd", version) for version in etcd),
-        ("crictl", CRICTL),
+        *([("crictl", CRICTL)] if lab.crictl else []),
         ("coredns", COREDNS),
     ]
 
@@ -45,13 +45,14 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
     )
 
     def fill(draft: Path) -> None:
-        crictl = ("crictl", CRICTL, artifacts["crictl", CRICTL].file("crictl").path)
+        crictl = artifacts.get(("crictl", CRICTL))
+        shared = [("crictl", CRICTL, crictl.file("crictl").path)] if crictl else []
         repositories: dict[str, list[packages.Binary]] = {}
         tags = {"pause": {PAUSE}, "coredns/coredns": set()}
         for version in lab.releases:
             files = (*artifacts["kubernetes", version].files, *artifacts["kubeadm", version].files)
             binaries = {file.name: file.path for file in files}
-            repository = repositories.setdefault(version.rpartition(".")[0], [crictl])
+            repository = repositories.setdefault(version.rpartition(".")[0], [*shared])
             repository += [(name, version, binaries[name]) for name in _PACKAGED]
             for name in (*CONTROL_PLANE, "kube-proxy"):
                 tools = registry.network_tools() if name == "kube-proxy" else {}

@@ -68,7 +68,7 @@ _FILES: Mapping[str, Mapping[str, str]] = {
 }
 _DEPENDS = {
     "kubelet": "iptables (>= 1.4.21), conntrack, ethtool, iproute2, mount, socat, util-linux",
-    "kubeadm": "kubelet (>= 1.19.0), kubectl (>= 1.19.0), cri-tools (>= 1.28.0)",
+    "kubeadm": "kubelet (>= 1.19.0), kubectl (>= 1.19.0)",
 }
 _PACKAGED = {"crictl": "cri-tools"}
 """Program -> its package, where that is called otherwise."""

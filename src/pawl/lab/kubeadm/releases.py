@@ -18,6 +18,8 @@ COREDNS = "1.14.6"
 """The CoreDNS build that the mirror serves under every CoreDNS tag."""
 CRICTL = "1.37.0"
 """The crictl build in every package repository. It uses CRI v1, which all lab runtimes serve."""
+CRICTL_OPTIONAL_SINCE = Minor(1, 32)
+"""The first kubeadm that neither runs crictl nor checks for it (kubernetes/kubernetes#124685)."""
 
 
 def default_etcd(kubernetes: str) -> str:
