@@ -183,14 +183,15 @@ def test_a_wrong_checksum_does_not_fall_through_to_the_next_source(
 
 
 def test_an_unreachable_place_gives_way_and_is_not_asked_again(
-    cache: Cache, tmp_path: Path
+    cache: Cache, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
+    caplog.set_level("DEBUG", "pawl")
     place = closed_port()
     reach = Reach(tmp_path / "reach.json")
-    build, lines = Shelf("build", "kubelet", "kubectl"), Lines()
+    build = Shelf("build", "kubelet", "kubectl")
     r = resolver(cache, CACHE, OfficialRelease(reach, kubernetes=place), build)
-    assert fetch(r, "kubelet", lines=lines).source.startswith("build")
-    assert f"{place} cannot be reached" in lines.text
+    assert fetch(r, "kubelet").source.startswith("build")
+    assert f"{place} cannot be reached" in caplog.text
     with release_place(tmp_path) as other:
         assert reach.down_since(place) is not None
         assert reach.down_since(other) is None

@@ -2894,7 +2894,7 @@ _pawl() {
           ;;
         "lab up")
           if [[ ${cur} == -* ]]; then
-            local -a _c=("--name" "--kubernetes" "--etcd" "--to" "--etcd-to" "--layout" "--topology" "--control-planes" "--etcd-members" "--workers" "--cri-o" "--encryption" "--monitoring" "--scrape" "--help" "-h" "--version")
+            local -a _c=("--name" "--kubernetes" "--etcd" "--to" "--etcd-to" "--layout" "--topology" "--control-planes" "--etcd-members" "--workers" "--cri-o" "--crictl" "--no-crictl" "--encryption" "--monitoring" "--scrape" "--help" "-h" "--version")
             local _q
             COMPREPLY=()
             for _x in "${_c[@]}"; do

@@ -14,15 +14,15 @@ _cyclopts_pawl() {
     cmds)
       local -a commands
       commands=(
-        'versions:Show when support ends, what each policy would choose, and a calendar of the ne…'
-        'changelog:List urgent and breaking notes, removals and deprecations between two versions.'
-        'lint:Find what will break in manifests at a Kubernetes minor.'
-        'scan:Find what an upgrade to a Kubernetes minor will break in a live cluster. Change…'
-        'inventory:List what depends on the Kubernetes API, with owner, chart, library and verdict…'
-        'watch:Scan on a schedule, keep the history, serve metrics, tell each owner once per n…'
-        'knowledge:The tables behind the checks, derived from the releases'\'' own source (docs/knowl…'
+        'versions:Show the end-of-life date, each upgrade policy'\''s recommendation, and a one-year…'
+        'changelog:List urgent release notes, breaking changes, removals and deprecations between …'
+        'lint:Check manifests for incompatibilities with a Kubernetes minor version.'
+        'scan:Scan a live cluster for incompatibilities with a Kubernetes minor version (read…'
+        'inventory:List Kubernetes API clients with their owner, chart, library and upgrade compat…'
+        'watch:Scan the cluster periodically, serve metrics, and notify owners once per new fi…'
+        'knowledge:Show the release data that the checks use, derived from upstream source code (d…'
         'lab:A real cluster on this machine\: systemd hosts with real etcd, Kubernetes, conta…'
-        'demo:Raise a lab, upgrade it one minor under load, print the report, take the lab do…'
+        'demo:Create a test cluster, upgrade it under load, print the report, and delete the …'
         'init:Write pawl.yaml from what the cluster tells over its API and SSH; say what was …'
         'config:Check the configuration, print its schema and its reference.'
         'terraform:Machines that Terraform or OpenTofu declares.'
@@ -78,14 +78,14 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--current[The minor or release that runs\: 1.35 or 1.35.3.]:current' \
-            '*--state[Take it from a saved pawl status -o json.]:state:_files' \
-            '*--config[Take it from the live cluster of this pawl.yaml.]:config:_files' \
-            '*-c[Take it from the live cluster of this pawl.yaml.]:c:_files' \
-            '*--min-age[Days since a minor'\''s .0 before it is taken.]:min-age' \
-            '*--min-patch-age[Days before a patch is taken.]:min-patch-age' \
-            '*--at[Answer for another day, such as 2027-01-31.]:at' \
-            '--refresh[Ask the official release site for newer patches.]' \
+            '*--current[Current version, such as 1.35 or 1.35.3.]:current' \
+            '*--state[Read the current version from saved output of pawl status -o json.]:state:_files' \
+            '*--config[Read the current version from the live cluster in this pawl.yaml.]:config:_files' \
+            '*-c[Read the current version from the live cluster in this pawl.yaml.]:c:_files' \
+            '*--min-age[Days after its .0 release before a minor version is recommended.]:min-age' \
+            '*--min-patch-age[Days after its release before a patch is recommended.]:min-patch-age' \
+            '*--at[Evaluate as of this date instead of today, such as 2027-01-31.]:at' \
+            '--refresh[Check the official release site for newer patches.]' \
             '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
             "*--output[How to print it.]:output:(text json yaml ics)" \
             "*-o[How to print it.]:o:(text json yaml ics)" \
@@ -118,18 +118,18 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '1:Where you are\: 1.35, or exactly 1.35.3.' \
-            '2:Where you go\: 1.37, or exactly 1.37.2.' \
-            '*--source[A file, a directory of CHANGELOG files, or a URL (default\: cache).]:source' \
-            '--refresh[Read anew, not from the cache.]' \
-            '*--state[Judge against a saved pawl status -o json.]:state:_files' \
-            '*--config[Judge against the live cluster of this pawl.yaml.]:config:_files' \
-            '*-c[Judge against the live cluster of this pawl.yaml.]:c:_files' \
-            '*--manifests[Files, directories, charts, or - for standard input, with the objects in use; r…]:manifests' \
-            '*--acks[File of the acknowledgements (default\: the journal of --config).]:acks:_files' \
-            '*--ack[Acknowledge this note; repeatable.]:ack' \
-            '*--by[Who acknowledges.]:by' \
-            '*--note[What was done about it.]:note' \
+            '1:Current version, such as 1.35 or 1.35.3.' \
+            '2:Target version, such as 1.37 or 1.37.2.' \
+            '*--source[CHANGELOG file, directory or URL to read (default\: the local cache).]:source' \
+            '--refresh[Download the changelogs again, ignoring the cache.]' \
+            '*--state[Check the notes against saved output of pawl status -o json.]:state:_files' \
+            '*--config[Check the notes against the live cluster in this pawl.yaml.]:config:_files' \
+            '*-c[Check the notes against the live cluster in this pawl.yaml.]:c:_files' \
+            '*--manifests[Check the notes against these manifest files, directories or charts (- for stan…]:manifests' \
+            '*--acks[File that stores acknowledgments (default\: the cluster'\''s journal).]:acks:_files' \
+            '*--ack[Acknowledge the release note with this ID; repeatable.]:ack' \
+            '*--by[Name of the person who acknowledges the notes.]:by' \
+            '*--note[Comment on how the notes were addressed.]:note' \
             "*--output[How to print it.]:output:(markdown json html)" \
             "*-o[How to print it.]:o:(markdown json html)" \
             '--help[Display this message and exit.]' \
@@ -167,14 +167,14 @@ _cyclopts_pawl() {
           esac
           _arguments \
             '*:Files, directories, charts, or - for standard input.' \
-            '*--kube-version[The minor you go to, such as 1.37.]:kube-version' \
+            '*--kube-version[Target Kubernetes minor version, such as 1.37.]:kube-version' \
             "*--output[How to print it.]:output:(text json sarif junit markdown)" \
             "*-o[How to print it.]:o:(text json sarif junit markdown)" \
-            '--fix[Rewrite where the apiVersion alone is enough.]' \
-            '*--exclude[Leave out what this shell pattern matches, such as '\''test/*'\''; repeatable.]:exclude' \
-            "*--fail-on[blockers\: exit 0 where there are only warnings, waived blockers too.]:fail-on:(warnings blockers)" \
-            '*--waivers[Waivers (default\: .pawl-waivers.yaml where it is there).]:waivers:_files' \
-            '*--owners[CODEOWNERS (default\: the repository'\''s).]:owners:_files' \
+            '--fix[Rewrite manifests that only need a new apiVersion.]' \
+            '*--exclude[Skip paths that match this glob pattern, such as '\''test/*'\''; repeatable.]:exclude' \
+            "*--fail-on[Lowest severity that causes a nonzero exit code. With 'blockers', warnings and …]:fail-on:(warnings blockers)" \
+            '*--waivers[Waivers file (default\: .pawl-waivers.yaml, if it exists).]:waivers:_files' \
+            '*--owners[CODEOWNERS file (default\: the one in the repository).]:owners:_files' \
             '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
             '--help[Display this message and exit.]' \
             '-h[Display this message and exit.]' \
@@ -215,13 +215,13 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[The minor you go to, such as 1.37 (default\: the one after the cluster'\''s).]:to' \
-            '*--kube-version[The minor you go to, such as 1.37 (default\: the one after the cluster'\''s).]:kube-version' \
-            '*--config[pawl.yaml (\$PAWL_CONFIG)\: hosts and audit logs too.]:config:_files' \
-            '*-c[pawl.yaml (\$PAWL_CONFIG)\: hosts and audit logs too.]:c:_files' \
+            '*--to[Target minor version, such as 1.37 (default\: the cluster'\''s next minor).]:to' \
+            '*--kube-version[Target minor version, such as 1.37 (default\: the cluster'\''s next minor).]:kube-version' \
+            '*--config[Path to pawl.yaml (\$PAWL_CONFIG). Enables scanning hosts and their audit logs.]:config:_files' \
+            '*-c[Path to pawl.yaml (\$PAWL_CONFIG). Enables scanning hosts and their audit logs.]:c:_files' \
             '*--kubeconfig[The API alone, with this kubeconfig and no pawl.yaml.]:kubeconfig:_files' \
-            '*--audit-log[An audit log that was fetched, .gz too; repeatable.]:audit-log:_files' \
-            '*--audit-days[Days of audit logs that are read; an older call is only a hint.]:audit-days' \
+            '*--audit-log[Local audit log file to read, plain or .gz; repeatable.]:audit-log:_files' \
+            '*--audit-days[Number of days of audit logs to read. Older calls are graded as stale.]:audit-days' \
             "*--output[How to print it.]:output:(text json sarif junit markdown)" \
             "*-o[How to print it.]:o:(text json sarif junit markdown)" \
             '*--waivers[Waivers (default\: those of pawl.yaml, else .pawl-waivers.yaml; where it is ther…]:waivers:_files' \
@@ -275,18 +275,18 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[The minor you go to, such as 1.37 (default\: the next one).]:to' \
+            '*--to[Target minor version, such as 1.37 (default\: the next minor).]:to' \
             '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
             '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
             '*--kubeconfig[The API alone, with this kubeconfig and no pawl.yaml.]:kubeconfig:_files' \
-            '--hosts[Read audit logs and programs on the hosts of pawl.yaml.]' \
-            '--no-hosts[Read audit logs and programs on the hosts of pawl.yaml.]' \
-            '*--audit[An audit log that was fetched; repeatable.]:audit:_files' \
-            '*--audit-days[Days that rotated logs are read back.]:audit-days' \
-            '*--owners[Ownership file (default\: owners.yaml where it is there).]:owners:_files' \
-            '*--addons[Your own rows for the add-on tables; repeatable.]:addons:_files' \
+            '--hosts[Read audit logs and binaries on the hosts listed in pawl.yaml.]' \
+            '--no-hosts[Read audit logs and binaries on the hosts listed in pawl.yaml.]' \
+            '*--audit[Local audit log file to read; repeatable.]:audit:_files' \
+            '*--audit-days[Number of days of rotated audit logs to read.]:audit-days' \
+            '*--owners[Ownership file (default\: owners.yaml, if it exists).]:owners:_files' \
+            '*--addons[File with additional add-on compatibility data; repeatable.]:addons:_files' \
             '*--waivers[Waivers (default\: those of pawl.yaml, else .pawl-waivers.yaml; where it is ther…]:waivers:_files' \
-            '*--binary[Only tell what Go programs were built with\: executables, image archives.]:binary:_files' \
+            '*--binary[Only show the Go build information of this executable or image archive.]:binary:_files' \
             "*--output[How to print it.]:output:(table json yaml csv markdown html)" \
             "*-o[How to print it.]:o:(table json yaml csv markdown html)" \
             '--help[Display this message and exit.]' \
@@ -308,12 +308,12 @@ _cyclopts_pawl() {
               ;;
           esac
           _arguments \
-            '*--to[The minor you go to (default\: watch.to, or the next).]:to' \
-            '--once[One round, then exit.]' \
+            '*--to[Target minor version (default\: watch.to, or the next minor).]:to' \
+            '--once[Run one scan, then exit.]' \
             '--dry-run[Print the notifications instead of sending them.]' \
-            '--show[Show what is open by the history; looks at nothing.]' \
-            "*--output[Of --show and --dry-run.]:output:(text json)" \
-            "*-o[Of --show and --dry-run.]:o:(text json)" \
+            '--show[Show the open findings from the history without scanning.]' \
+            "*--output[Output format for --show and --dry-run.]:output:(text json)" \
+            "*-o[Output format for --show and --dry-run.]:o:(text json)" \
             '*--config[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:config:_files' \
             '*-c[pawl.yaml; default \$PAWL_CONFIG, else ./pawl.yaml.]:c:_files' \
             '--help[Display this message and exit.]' \
@@ -333,18 +333,18 @@ _cyclopts_pawl() {
             cmds)
               local -a commands
               commands=(
-                'removals:List APIs that were removed, and what takes their place.'
-                'stored:List versions of stored objects that a minor cannot read any more.'
-                'gates:List feature gates\: stages and defaults per minor, locked, removed.'
-                'flags:List flags of the Kubernetes components and etcd\: added, deprecated, removed, d…'
-                'fields:List fields that went away or became required while their kind stayed.'
-                'releases:List minors of Kubernetes and etcd\: released, end of life, latest patch.'
-                'demands:List what each minor requires of etcd, kernel, cgroups and container runtime.'
-                'plugins:List admission plugins, by minor.'
-                'configurations:List kinds of component configuration files, by minor.'
-                'in-tree:List volume plugins and cloud providers inside the binaries, by minor.'
-                'disagreements:List where two derivations differ, and which one was taken.'
-                'coverage:Show what is known about a minor, from where and how fresh. An unknown one is r…'
+                'removals:List removed APIs and their replacements.'
+                'stored:List etcd storage versions that newer API servers can no longer read.'
+                'gates:List feature gates with their stage and default, and when they were locked or r…'
+                'flags:List Kubernetes and etcd flags, and when they were added, deprecated or removed.'
+                'fields:List API fields that were removed or became required in kinds that are still se…'
+                'releases:List Kubernetes and etcd minor versions with release date, end of life and late…'
+                'demands:List each minor version'\''s requirements for etcd, the kernel, cgroups and contai…'
+                'plugins:List admission plugins, and when they were added or removed.'
+                'configurations:List component configuration kinds, and when they were added or removed.'
+                'in-tree:List in-tree volume plugins and cloud providers, and when they were added or re…'
+                'disagreements:List conflicts between the sources of the release data, and which value pawl us…'
+                'coverage:Show the completeness, sources and date of the release data for a minor version.'
               )
               _describe -t commands 'command' commands
               ;;
@@ -364,9 +364,9 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--from[Only what goes after this minor.]:from' \
-                    '*--to[Only what is gone at this minor.]:to' \
-                    '--subresources[Types of subresources too.]' \
+                    '*--from[Only list APIs removed after this minor version.]:from' \
+                    '*--to[Only list APIs removed in or before this minor version.]:to' \
+                    '--subresources[Include subresource kinds.]' \
                     "*--output[How to print it.]:output:(table json yaml)" \
                     "*-o[How to print it.]:o:(table json yaml)" \
                     '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
@@ -389,7 +389,7 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--to[Only what this minor cannot read.]:to' \
+                    '*--to[Only list storage versions that this minor version cannot read.]:to' \
                     "*--output[How to print it.]:output:(table json yaml)" \
                     "*-o[How to print it.]:o:(table json yaml)" \
                     '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
@@ -412,8 +412,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '--removed[Only gates that are gone.]' \
-                    '*--at[As it is at this minor.]:at' \
+                    '--removed[Only list removed feature gates.]' \
+                    '*--at[Show the feature gates as of this minor version.]:at' \
                     "*--output[How to print it.]:output:(table json yaml)" \
                     "*-o[How to print it.]:o:(table json yaml)" \
                     '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
@@ -436,8 +436,8 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '1:A component, or etcd.' \
-                    '--removed[Only flags that are gone.]' \
+                    '1:Component name, such as kubelet or etcd.' \
+                    '--removed[Only list removed flags.]' \
                     "*--output[How to print it.]:output:(table json yaml)" \
                     "*-o[How to print it.]:o:(table json yaml)" \
                     '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
@@ -590,7 +590,7 @@ _cyclopts_pawl() {
                       ;;
                   esac
                   _arguments \
-                    '*--target[A minor such as 1.37.]:target' \
+                    '*--target[Kubernetes minor version, such as 1.37.]:target' \
                     "*--output[How to print it.]:output:(table json yaml)" \
                     "*-o[How to print it.]:o:(table json yaml)" \
                     '*--corrections[Your own rows for the tables; repeatable.]:corrections:_files' \
@@ -753,6 +753,8 @@ _cyclopts_pawl() {
                     '*--etcd-members[External topology only.]:etcd-members' \
                     '*--workers[How many machines.]:workers' \
                     '*--cri-o[Control planes of kubeadm with CRI-O, not containerd\: the last ones.]:cri-o' \
+                    '--crictl[Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.]' \
+                    '--no-crictl[Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.]' \
                     '--encryption[Encrypt Secrets at rest.]' \
                     '--monitoring[A Prometheus on a machine of its own.]' \
                     '*--scrape[Seconds between two of its readings.]:scrape' \
@@ -867,10 +869,10 @@ _cyclopts_pawl() {
           _arguments \
             '*--name[The lab'\''s name; several demos may run side by side under different names.]:name' \
             "*--layout[How the cluster is laid out\: by kubeadm, with static pods and packages, or as p…]:layout:(kubeadm systemd)" \
-            '*--from[The Kubernetes release that the lab starts with.]:from' \
-            '*--to[The release to go to, one minor up.]:to' \
-            '*--etcd-from[The etcd release that the lab starts with; kubeadm brings its own.]:etcd-from' \
-            '*--etcd-to[The etcd release to go to; by default one that goes with the layout.]:etcd-to' \
+            '*--from[The initial Kubernetes version. By default the demo uses the newest pair of min…]:from' \
+            '*--to[The target Kubernetes version. The default is the next minor version.]:to' \
+            '*--etcd-from[The initial etcd version. The default depends on the layout and on Kubernetes.]:etcd-from' \
+            '*--etcd-to[The target etcd version. The default depends on the layout and on Kubernetes.]:etcd-to' \
             '*--workers[How many worker machines.]:workers' \
             "*--node-strategy[replace makes new machines, in-place switches the kubelet on the old ones. kube…]:node-strategy:(replace in-place)" \
             '--keep[Leave the lab running afterwards.]' \
