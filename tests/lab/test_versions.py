@@ -44,7 +44,7 @@ UPGRADES = (
     Upgrade("1.31", "1.34", ("3.5", "3.6")),
     Upgrade("1.36", "1.37", ("3.6", "3.7")),
 )
-EXTRA_ZONE = "corp.example:53 {\n    whoami\n}\n"
+EXTRA_ZONE = "corp.example:53 {\n    forward . 192.0.2.53\n}\n"
 CUSTOMIZED = {
     "maxPods of the cluster": 111,
     "maxPods of worker-1": 99,
@@ -59,7 +59,12 @@ def lab(upgrade: Upgrade, lab_maker: Callable[..., Lab]) -> Iterator[Lab]:
     """Create the cluster of one test, and remove it before the next test creates its own."""
     word = "v" + upgrade.source.replace(".", "")
     made = lab_maker(
-        word, layout="kubeadm", kubernetes=upgrade.source, to=(upgrade.target,), control_planes=3
+        word,
+        layout="kubeadm",
+        kubernetes=upgrade.source,
+        to=(upgrade.target,),
+        control_planes=3,
+        workers=2,
     )
     yield made
     if made.name.endswith(f"-{word}"):  # keep a lab that PAWL_TEST_LAB names
@@ -91,7 +96,9 @@ def customize(cluster: Cluster) -> None:
     if EXTRA_ZONE not in corefile:
         set_config_map(cluster, "coredns", "Corefile", corefile + EXTRA_ZONE)
     kubectl(cluster, "set", "resources", "deployment/coredns", "--limits=memory=222Mi")
-    kubectl(cluster, "rollout", "status", "deployment/coredns", "--timeout=180s")
+    kubectl(cluster, "rollout", "restart", "daemonset/kube-proxy")
+    for workload in ("deployment/coredns", "daemonset/kube-proxy"):
+        kubectl(cluster, "rollout", "status", workload, "--timeout=180s")
 
 
 def customizations(cluster: Cluster) -> dict[str, Any]:
