@@ -328,7 +328,7 @@ def going_on(pawl: Pawl) -> PawlRun:
         run = PawlRun(pawl, "--no-probe")
         if next(run.events(), None) is not None:
             return run
-        assert "is at work on this cluster" in run.why(), run.said()
+        assert "is working on this cluster" in run.why(), run.said()
         assert time.monotonic() < end, run.why()
         time.sleep(1)
 

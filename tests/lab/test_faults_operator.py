@@ -98,7 +98,7 @@ def test_of_two_pawls_at_once_one_is_refused_wherever_it_runs(etcd_cluster: Clus
     elsewhere = etcd_cluster.elsewhere()
     elsewhere.plan(*WAY_THERE)
     before = started(etcd_cluster)
-    assert "is at work on this cluster" in elsewhere.run(ok=(BUSY,))
+    assert "is working on this cluster" in elsewhere.run(ok=(BUSY,))
     run.kill()
     assert run.done("snapshot", "stop", "switch", "start") == []
     assert started(etcd_cluster) == before
@@ -212,7 +212,7 @@ def test_a_pawl_that_slept_for_a_minute_does_nothing_more(etcd_cluster: Cluster)
 
     other = cluster.elsewhere()
     other.plan(*WAY_THERE)
-    eventually("the Lease expires", lambda: "is at work" not in other.run(ok=(0, 2)))
+    eventually("the Lease expires", lambda: "is working on" not in other.run(ok=(0, 2)))
     assert set(cluster.etcd_versions().values()) == {NEW}
     time.sleep(max(0.0, slept + 60 - time.monotonic()))
 
@@ -222,7 +222,7 @@ def test_a_pawl_that_slept_for_a_minute_does_nothing_more(etcd_cluster: Cluster)
     run.go()
     assert run.finish() == BUSY, run.said()
     # It is told by whom it asks first: the host, or the Lease.
-    fenced = r"a newer pawl process has this cluster|this pawl process must stop"
+    fenced = r"a newer pawl process has this cluster|[Tt]his process must stop"
     assert re.search(fenced, run.why()), (held, run.why())
     assert len(run.done("stop", "switch", "start")) == done
     assert started(cluster) == before

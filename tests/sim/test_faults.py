@@ -914,8 +914,8 @@ async def test_abort_puts_back_what_the_run_drained_and_nothing_else() -> None:
     ended = await drive(cluster, plan, holder="aborting")
     assert ended.outcome == "aborted"
     assert [b.host for b in cluster.state().balancer if b.admin != "ready"] == [person.host]
-    assert f"{ours} serves behind the balancer again" in ended.why
-    assert f"{person.host} stays out of the balancer" in ended.why
+    assert f"Returned API server {ours} to the load balancer" in ended.why
+    assert f"{person.host} stays drained" in ended.why
 
 
 @virtual

@@ -211,7 +211,9 @@ async def test_a_new_machine_has_the_processor_of_the_one_that_it_replaces() -> 
     assert (ended.outcome, world.violations) == ("done", []), ended.why
     assert world.hosts["worker-2-v1370"].units["kubelet"].program == "a" * 64
     world.hosts["cp-1"].processor = ""
-    with pytest.raises(ArtifactError, match=r"\(amd64, arm64\), and that of cp-1 is not known"):
+    with pytest.raises(
+        ArtifactError, match=r"\(amd64, arm64\), and the architecture of cp-1 is unknown"
+    ):
         await live(cluster, Target(kubernetes="1.38.0"))
 
 

@@ -88,7 +88,7 @@ async def test_an_abort_that_cannot_read_the_nodes_is_not_over() -> None:
     world.on("after", "evict", "shop/web-1", aborted)
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
-    assert "Not all was given back: nodes could not be read" in ended.why
+    assert "could not be reverted: nodes could not be read" in ended.why
     assert [n.name for n in world.nodes.values() if n.unschedulable] == ["worker-1"]
     world.silent.clear()
     ended = await drive(cluster, plan)
@@ -133,7 +133,7 @@ async def test_an_abort_gives_back_what_it_can_though_a_step_cannot_be_finished(
     aborts(cluster)
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
-    assert "swap/worker-4 is half done and cannot be finished now" in ended.why
+    assert "Cannot complete the interrupted step swap/worker-4" in ended.why
     assert not world.nodes["worker-2"].unschedulable
 
 
@@ -233,7 +233,7 @@ async def test_a_mistake_in_one_step_breaks_off_no_other() -> None:
     session.kube.pods_on = mistaken  # type: ignore[method-assign]
     ended = await drive(cluster, plan, session=session)
     assert ended.outcome == "failed"
-    assert "swap/worker-5: this is a mistake in pawl: KeyError('items')" in ended.why
+    assert "swap/worker-5: this is a bug in pawl: KeyError('items')" in ended.why
     done = [e.step for e in cluster.journal.entries if isinstance(e, StepDone)]
     assert "nodes/1.37.0/swap/worker-4" in done, "its kubelet was not left stopped"
     told = [e.data for e in cluster.journal.entries if isinstance(e, Evidence)]

@@ -89,7 +89,7 @@ def test_a_wrong_clock_takes_the_cluster_from_nobody(offset: float, allowed: boo
         ended = await drive(cluster, plan, holder="first")
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
         await others[0]
-        assert ("first is at work on this cluster" if allowed else "s off (limit") in told[0]
+        assert ("first is working on this cluster" if allowed else "s off (limit") in told[0]
 
     go()
 
@@ -216,7 +216,9 @@ async def test_what_cannot_be_started_again_is_told_and_keeps_nothing_waiting() 
     told = await elsewhere(cluster, other)
     assert told.startswith("failed"), told
     waits = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
-    assert any("left out of service by another pawl, and is not well yet" in why for why in waits)
+    assert any(
+        "left out of service by another pawl, and is still unhealthy" in why for why in waits
+    )
 
 
 @virtual
@@ -336,7 +338,7 @@ async def test_an_operator_whose_api_is_away_for_a_moment_keeps_the_cluster() ->
     ended = await drive(cluster, plan, holder="first")
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
     await others[0]
-    assert "first is at work on this cluster" in told[0]
+    assert "first is working on this cluster" in told[0]
 
 
 # -- epochs ----------------------------------------------------------------------------------------
@@ -358,8 +360,8 @@ def test_one_host_cannot_hold_up_the_others(epoch: int) -> None:
         plan = planned(cluster, nodes_only(cluster))
         ended = await drive(cluster, plan, run="run-3")
         assert ended.outcome == "failed"
-        assert f"worker-2 keeps the epoch {epoch}" in ended.why
-        assert "rm /var/lib/pawl/sim.epoch on worker-2" in ended.why
+        assert f"worker-2 rejects commands because it stores the epoch {epoch}" in ended.why
+        assert "`rm /var/lib/pawl/sim.epoch` on worker-2" in ended.why
         worker.epochs.clear()
         ended = await drive(cluster, plan, run="run-4")
         assert ended.outcome == "done", ended.why

@@ -129,7 +129,7 @@ async def test_a_renewal_of_before_the_machine_slept_does_not_count() -> None:
     await guard.check(on_host=False)
     clock.offset = 600.0
     api.put(record("other", 9))
-    with pytest.raises(Fenced, match=r"other has taken this cluster over .*epoch 9"):
+    with pytest.raises(Fenced, match=r"other has taken over this cluster .*epoch 9"):
         await guard.check(on_host=False)
 
 
@@ -149,7 +149,7 @@ async def test_its_own_new_epoch_fences_no_operator() -> None:
             await guard._renew()
             await hosts.claim("a", epoch)
 
-    with pytest.raises(Temporary, match="this pawl process"):
+    with pytest.raises(Temporary, match="This process raised the epoch"):
         await stop()
     assert guard.lost is None
     await stop()
@@ -209,7 +209,7 @@ async def test_who_has_the_lease_goes_above_what_a_host_has_seen() -> None:
     guard = make(api, hosts)
     await take(guard, hosts)
     hosts.epochs["a"] = 70_000
-    with pytest.raises(Temporary, match="this pawl process"):
+    with pytest.raises(Temporary, match="This process raised the epoch"):
         async with effects(guard).effect("one", "stop", "a") as epoch:
             await hosts.claim("a", epoch)
     assert api.lease is not None
@@ -222,9 +222,9 @@ async def test_a_host_with_an_epoch_that_nobody_has_had_is_left_out() -> None:
     hosts.epochs["b"] = 3_000_000_000
     guard = make(api, hosts)
     (told,) = await guard.take(hosts.epochs, 4, LockNote())
-    assert "b keeps the epoch 3000000000" in str(told)
+    assert "b rejects commands because it stores the epoch 3000000000" in str(told)
     assert guard.epoch == hosts.epochs["a"] == 5
-    with pytest.raises(Temporary, match="until somebody removes it"):
+    with pytest.raises(Temporary, match="until you run"):
         async with effects(guard).effect("one", "stop", "b") as epoch:
             await hosts.claim("b", epoch)
     await guard.check(on_host=False)
@@ -283,7 +283,7 @@ async def test_a_lease_is_taken_when_it_has_not_changed_for_its_whole_duration()
         await guard.take(hosts.epochs, 0, LockNote(), told.append)
         assert lasts <= anyio.current_time() - began < lasts + 3.0
         assert len(told) == 1
-        assert f"taken over if it does not show within {lasts:.0f} s that it lives" in told[0]
+        assert f"takes over unless the Lease is renewed within {lasts:.0f} s" in told[0]
         assert guard.epoch == 8
 
 
@@ -325,7 +325,7 @@ async def test_a_holder_that_writes_keeps_its_lease() -> None:
     async with anyio.create_task_group() as group:
         group.start_soon(lives)
         await anyio.sleep(0.1)
-        with pytest.raises(Held, match="other is at work on this cluster"):
+        with pytest.raises(Held, match="other is working on this cluster"):
             await take(make(api, hosts), hosts)
         group.cancel_scope.cancel()
 
@@ -395,7 +395,7 @@ async def test_who_began_without_the_api_gives_way_to_who_has_the_lease() -> Non
             api.put(record("other", 7))
             await anyio.sleep(RENEW_EVERY)
     assert guard.lost is not None
-    assert "other has this cluster" in str(guard.lost)
+    assert "other holds the Lease of this cluster" in str(guard.lost)
 
 
 @pytest.mark.parametrize("how", ["deleted", "emptied"])
@@ -423,7 +423,7 @@ async def test_a_lease_that_others_have_had_meanwhile_is_lost() -> None:
     await take(guard, hosts)
     api.put(record("", guard.epoch + 1))
     await anyio.sleep(1.0)
-    with pytest.raises(Fenced, match="another pawl process has taken this cluster over"):
+    with pytest.raises(Fenced, match="another pawl process has taken over this cluster"):
         await guard.check(on_host=False)
 
 

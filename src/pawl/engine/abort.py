@@ -1,8 +1,8 @@
-"""Give back everything that a run has taken, when it is aborted.
+"""Revert the temporary changes of a run when the run is aborted.
 
-Cordons and taints carry pawl's mark, so the cluster tells what to give back. A balancer has no room
-for a mark, so the journal tells what the run itself drained: what a person took out stays out. A
-step that was cut off half way is finished first.
+Cordons and taints carry an ownership marker, so pawl finds them in the cluster. A load balancer
+cannot store such a marker, so pawl uses the journal to find the API servers that this run drained.
+An API server that an operator drained stays drained. A half-completed step is completed first.
 """
 
 from __future__ import annotations
@@ -22,78 +22,96 @@ from pawl.rules.run_view import RunView
 from pawl.steps import api_server, component, nodes, perform
 
 HELD = ("nodes", "load balancer")
-"""Sources that show what pawl holds."""
+"""The sources that must be readable to find pawl's cordons and drained API servers."""
 
 
 async def revert_all(ctx: Context, plan: Plan, view: RunView, told: list[str]) -> str:
-    """Give back cordons, taints and places in the balancer; a sentence on what was given back.
-    `told` gets its parts, also those before an error: who begins again finds the rest.
+    """Uncordon nodes, remove taints and return drained API servers to the load balancer.
 
-    What cannot be finished keeps nothing else from being given back; it is raised at the end."""
-    finished: set[str] = set()
-    failed: StepFailed | None = None
+    Args:
+        told: Receives one sentence per reverted change, so that the caller can report partial
+            progress after an error.
+
+    Returns:
+        A summary of the reverted changes.
+
+    Raises:
+        StepFailed: A half-completed step could not be completed. All other changes are reverted
+            first.
+    """
+    completed_hosts: set[str] = set()
+    first_error: StepFailed | None = None
     state = await ctx.look_everywhere()
     for step_id in view.interrupted:
         step = next((s for s in plan.steps if s.id == step_id), None)
         if step is not None and step.action.half_done(state):
             try:
                 told.append(await _finish(ctx, step))
-                finished.add(step.action.host)
+                completed_hosts.add(step.action.host)
             except StepFailed as error:
-                failed = failed or error
+                first_error = first_error or error
     state = await _seen(ctx)
     for node in state.nodes:
         if node.cordoned_by == ctx.owner or marks.leaving(node):
             await nodes.give_back(ctx, node.name)
-            told.append(f"{node.name} is in use again.")
+            told.append(f"Node {node.name} is schedulable again.")
         if await nodes.reopen(ctx, node):
-            told.append(f"Re-opened {node.name}.")
+            told.append(f"Removed pawl's taint from node {node.name}.")
     told += await machines(ctx)
     told += await releasing.take_back(ctx)
     told += await temporary_changes.revert_changes(ctx, all_of_it=True)
     for host in _out_of_balancer(state):
-        if host in {*view.drained, *finished}:
+        if host in {*view.drained, *completed_hosts}:
             await api_server.enter_balancer(ctx, host)
-            told.append(f"{host} serves behind the balancer again.")
+            told.append(f"Returned API server {host} to the load balancer.")
         elif host in _hosts_of(plan):
-            told.append(f"{host} stays out of the balancer: it was not this run that took it out.")
-    if failed is not None:
-        raise failed
-    return " ".join(told) or "There was nothing to give back."
+            told.append(f"API server {host} stays drained, because this run did not drain it.")
+    if first_error is not None:
+        raise first_error
+    return " ".join(told) or "There were no temporary changes to revert."
 
 
 async def machines(ctx: Context, *, over: bool = True) -> list[str]:
-    """Let the provider of machines go on with what was suspended for this run, or for one that was
-    killed, and make what runs now; a sentence on each. `over`: whether the run is."""
+    """Resume the machine provider's processes that this run, or a killed run, suspended.
+
+    The provider is also configured to create new machines with the versions that run now.
+
+    Args:
+        over: Whether the run has ended, as opposed to being paused.
+
+    Returns:
+        One sentence per resumed process.
+    """
     provider = ctx.tools.machines
-    runs = {
+    running_versions = {
         m.name: release
         for m in ctx.state.machines
-        for part in ["kubelet" if "worker" in m.roles else "kube-apiserver"]
-        if (release := ctx.state.installed(m.name, part).runs)
+        for component_name in ["kubelet" if "worker" in m.roles else "kube-apiserver"]
+        if (release := ctx.state.installed(m.name, component_name).runs)
     }
-    held = await provider.held(runs, over=over) if provider is not None else ()
-    if provider is None or not held:
+    suspended = await provider.held(running_versions, over=over) if provider is not None else ()
+    if provider is None or not suspended:
         return []
     checksums = {
         m.name: checksums_for(
             ctx.plan.binaries,
             m.name,
-            runs[m.name],
+            running_versions[m.name],
             WORKER if "worker" in m.roles else CONTROL_PLANE,
         )
         for m in ctx.state.machines
-        if m.name in runs
+        if m.name in running_versions
     }
-    async with ctx.effect("give-back-machines", " ".join(held), on_host=False):
-        await provider.give_back(runs, over=over, checksums=checksums)
-    return [*held]
+    async with ctx.effect("give-back-machines", " ".join(suspended), on_host=False):
+        await provider.give_back(running_versions, over=over, checksums=checksums)
+    return [*suspended]
 
 
 async def _seen(ctx: Context) -> ClusterState:
-    """Read the cluster; raise `Unreachable` if nodes or balancer could not be read.
+    """Observe the cluster, and raise `Unreachable` if the nodes or the load balancer cannot be
+    read.
 
-    An unread list shows no cordon, and an abort that left one behind could not be repeated.
+    Without the node list, pawl would miss its cordons, and a completed abort cannot be repeated.
     """
     state = await ctx.look_everywhere()
     for unread in state.unread:
@@ -103,7 +121,7 @@ async def _seen(ctx: Context) -> ClusterState:
 
 
 def _out_of_balancer(state: ClusterState) -> list[str]:
-    """Return the hosts whose ready API server gets no new connections from the balancer."""
+    """Return the hosts whose API server is ready but drained in the load balancer."""
     return [
         b.host
         for b in state.balancer
@@ -112,22 +130,22 @@ def _out_of_balancer(state: ClusterState) -> list[str]:
 
 
 def _hosts_of(plan: Plan) -> set[str]:
-    """Return the hosts whose API server the plan takes out for a while."""
+    """Return the hosts whose API server the plan restarts."""
     return {s.action.host for s in plan.steps if isinstance(s.action, RollApiServer)}
 
 
 async def _finish(ctx: Context, step: Step) -> str:
-    """Bring the half-done step to its safe end, or back to its safe beginning."""
+    """Complete or roll back a half-completed step, and return a description of the outcome."""
     ctx.step = replace(ctx.step, id=step.id)
-    for last in (False, False, True):
+    for is_last_attempt in (False, False, True):
         try:
             await perform(step.action, ctx)
-            return f"{step.id} was half done and is finished."
+            return f"Completed the interrupted step {step.id}."
         except component.WentBack as error:
-            return f"{step.id} was half done: {error}"
+            return f"Rolled back the interrupted step {step.id}: {error}"
         except (StepFailed, Unreachable) as error:
-            if last or not isinstance(error, Temporary | Unreachable):
-                why = f"{step.id} is half done and cannot be finished now: {error}"
-                raise StepFailed(why) from error
+            if is_last_attempt or not isinstance(error, Temporary | Unreachable):
+                message = f"Cannot complete the interrupted step {step.id}: {error}"
+                raise StepFailed(message) from error
             await ctx.sleep(2.0)
     raise AssertionError("unreachable")

@@ -1,7 +1,7 @@
-"""Keep a run's reading of the cluster fresh without reading all of it each time.
+"""Keep a run's view of the cluster state current without observing the whole cluster each time.
 
-Everything is read now and then; in between only what the running steps touch, which is quicker by
-far.
+A full observation is made periodically. In between, only the hosts that the running steps affect
+are refreshed, which is much faster.
 """
 
 from __future__ import annotations
@@ -16,19 +16,17 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.ports.observer import EVERYTHING, Observer
 
 FULL_EVERY = 30.0
-"""Seconds for which a full reading serves; in between only what matters to a start is re-read."""
+"""The interval between full observations while a step is running."""
 FULL_WAITING = 5.0
-"""The same while nothing runs and the cluster is waited for: what is waited for may be anywhere."""
+"""The interval while the run waits for the cluster, where the awaited change may be on any host."""
 FULL_AT_LEAST_EVERY = 120.0
-"""The same between two steps. A full reading is made while a step runs, where nobody waits for it;
-between steps it is only made when that did not happen for so long."""
+"""The interval between steps. It is long, because a full observation here delays the next step."""
 MACHINE_GOES = (ReplaceEtcdMachine, RetireControlPlane, RetireNode)
-"""While one of these runs a full reading waits too: it would ask a machine that is being removed,
-and whoever waits for the reading waits until that is known."""
+"""Steps that postpone full observations, which would wait for the removed machine to time out."""
 
 
 class ClusterView:
-    """The last reading of one run; `live` are the steps that it works on."""
+    """Holds the latest cluster state of a run, and refreshes it according to the running steps."""
 
     def __init__(self, observer: Observer, live: Live, outages: HostOutages) -> None:
         self._observer, self._live = observer, live
@@ -40,21 +38,21 @@ class ClusterView:
 
     @property
     def state(self) -> ClusterState:
-        """Return the last reading."""
-        assert self._state is not None  # a run begins with a reading
+        """Return the latest cluster state."""
+        assert self._state is not None  # Every run starts with an observation.
         return self._state
 
     @property
     def age(self) -> float:
-        """Return the seconds since the last reading."""
+        """Return the number of seconds since the latest observation."""
         return anyio.current_time() - self._read_at
 
     def touch(self, hosts: tuple[str, ...]) -> None:
-        """Read these machines again with the next reading, whatever it is."""
+        """Include these hosts in the next observation."""
         self._touched |= set(hosts)
 
     async def read_fully(self, known: ClusterState | None = None) -> ClusterState:
-        """Read the whole cluster; `known` stands in for what cannot be read just now."""
+        """Observe the whole cluster. Values from `known` replace those that cannot be read."""
         self._live.over = anyio.Event()
         state = await self._observer.observe(known)
         self._full_at = anyio.current_time()
@@ -63,15 +61,17 @@ class ClusterView:
         return self._keep(state)
 
     async def read(self, state: ClusterState, *, for_cluster: bool = False) -> ClusterState:
-        """Read what the steps touch, or everything when the last full reading is too old.
+        """Refresh the hosts that the steps affect, or everything if a full observation is due.
 
-        `for_cluster`: the run waits for the cluster to change, and not for a step.
+        Args:
+            for_cluster: Whether the run is waiting for a change in the cluster rather than for a
+                step.
         """
-        idle = FULL_WAITING if for_cluster else FULL_AT_LEAST_EVERY
-        live = self._live.steps.values()
-        goes = any(isinstance(s.action, MACHINE_GOES) for s in live)
-        serves = FULL_EVERY if live and not goes else idle
-        if anyio.current_time() - self._full_at >= serves or not state.complete:
+        idle_interval = FULL_WAITING if for_cluster else FULL_AT_LEAST_EVERY
+        running = self._live.steps.values()
+        is_removing_machine = any(isinstance(s.action, MACHINE_GOES) for s in running)
+        interval = FULL_EVERY if running and not is_removing_machine else idle_interval
+        if anyio.current_time() - self._full_at >= interval or not state.complete:
             return await self.read_fully(state)
         hosts = self._live.hosts()
         touched, self._touched = self._touched | hosts, hosts

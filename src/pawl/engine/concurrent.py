@@ -1,4 +1,4 @@
-"""Ask several questions at once."""
+"""Helpers for running coroutines concurrently without exception groups."""
 
 from __future__ import annotations
 
@@ -12,39 +12,40 @@ A = TypeVar("A")
 
 
 async def gather(ask: Callable[[Q], Awaitable[A]], questions: Iterable[Q]) -> list[A]:
-    """Return the answers in the order of the questions.
+    """Call `ask` on all items concurrently, and return the results in the order of the items.
 
-    The first failure cancels the others, and is raised as if it had been asked alone.
+    The first error cancels the other calls and is raised directly, not in an exception group.
     """
-    asked = list(questions)
-    answers: dict[int, A] = {}
+    arguments = list(questions)
+    results: dict[int, A] = {}
 
-    async def one(number: int) -> None:
-        answers[number] = await ask(asked[number])
+    async def call(number: int) -> None:
+        results[number] = await ask(arguments[number])
 
     try:
         async with anyio.create_task_group() as group:
-            for number in range(len(asked)):
-                group.start_soon(one, number)
+            for index in range(len(arguments)):
+                group.start_soon(call, index)
     except BaseExceptionGroup as errors:
         raise innermost(errors) from None
-    return [answers[number] for number in range(len(asked))]
+    return [results[index] for index in range(len(arguments))]
 
 
 async def beside(
     aside: Callable[[], Coroutine[Any, Any, None]], main: Callable[[], Awaitable[A]]
 ) -> A:
-    """Return what `main` returns. `aside` goes on beside it, and is cancelled then."""
+    """Run `main` and return its result, while `aside` runs in a task that is then canceled."""
     try:
         async with anyio.create_task_group() as group:
             group.start_soon(aside)
-            answer = await main()
+            result = await main()
             group.cancel_scope.cancel()
     except BaseExceptionGroup as errors:
         raise innermost(errors) from None
-    return answer
+    return result
 
 
 def innermost(errors: BaseExceptionGroup[BaseException]) -> BaseException:
+    """Return the first exception of a possibly nested exception group."""
     first = errors.exceptions[0]
     return innermost(first) if isinstance(first, BaseExceptionGroup) else first

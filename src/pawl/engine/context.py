@@ -1,8 +1,8 @@
-"""What an executor sees of the engine: fresh facts, guarded effects, and waits with a reason.
+"""The engine's interface for step executors: cluster state, guarded side effects and waiting.
 
-An executor is find -> perform -> verify. It never trusts what it read before an effect: `look`
-reads again, and every wait is a predicate over fresh facts that answers with the reason why not
-yet, "" when it stands. That reason is what the person at the terminal reads.
+An executor observes, acts and verifies. It never relies on state that it read before a side effect;
+`look` reads the state again. Every wait polls a condition that returns the reason for waiting, or
+"" once the condition holds. That reason is shown to the operator.
 """
 
 from __future__ import annotations
@@ -26,29 +26,32 @@ from pawl.ports.observer import EVERYTHING, Part
 from pawl.workloads.facts import Workloads
 
 Why = Callable[[ClusterState], str]
-"""A predicate over fresh facts: "" when it holds, else the reason for waiting."""
+"""A check of the cluster state that returns "" if it holds, and otherwise the reason for waiting.
+"""
 
 POLL = 0.2
-"""Seconds between two looks at something that takes seconds. A look itself takes 50-500 ms, by the
-parts that it reads, and is what bounds the load on the cluster."""
+"""The default pause between polls. A poll itself takes 50-500 ms, depending on the parts that it
+reads, which limits the load on the cluster."""
 READINGS, READ_AGAIN = 3, 2.0
-"""Times that facts are read which could not be read as a whole, and seconds between them."""
+"""How often an incomplete read of the workloads is attempted, and the pause between attempts."""
 ORDERS = 3
-"""Times that an order is given which comes too long after its look: each gives the next one more
-time."""
+"""How often a command is attempted when its safety check expires. Each attempt is allowed more time
+than the previous one."""
 HOSTS: frozenset[Part] = frozenset()
-"""Parts of a look at nothing but the named hosts."""
+"""The `parts` argument for an observation that reads only the named hosts."""
 
 
 class Late(StepFailed):
-    """A wait passed its deadline; the message ends with the last reason."""
+    """A wait timed out. The message includes the last reason for waiting."""
 
 
 class Interrupted(Exception):
-    """The run was asked to stop, and the step stands at a safe point."""
+    """The run received a stop request, and the step has reached a safe point."""
 
 
 class Context:
+    """The state and services that an executor uses during one attempt of a step."""
+
     def __init__(
         self,
         run: OneRun,
@@ -66,7 +69,8 @@ class Context:
         self._readings, self._outages = run.cluster.readings, run.cluster.outages
         self._stopping = stopping
         self.gates = gates
-        """Why the gates hold what was watched until then (a time of `now`), "" when they do not."""
+        """Returns why the health checks block progress for the period since a given `now` time, or
+        "" if they do not."""
 
     @property
     def policy(self) -> PolicyConfig:
@@ -78,48 +82,50 @@ class Context:
 
     @property
     def run(self) -> str:
-        """Return this run's id."""
+        """Return the ID of this run."""
         return self._record.run
 
     @property
     def owner(self) -> str:
-        """Return the mark that this run puts on its cordons."""
+        """Return the ownership marker that this run sets on the nodes that it cordons."""
         return f"{OWNER_PREFIX}{self._record.run}"
 
     def now(self) -> float:
-        """Return the seconds of the monotonic clock, which measures deadlines and soaks.
+        """Return the monotonic time in seconds, which is used for timeouts and soaks.
 
-        A jump of the machine's own clock can neither end a soak early nor make a healthy binary
-        look late.
+        A jump of the wall clock therefore cannot end a soak early or time out a healthy component.
         """
         return anyio.current_time()
 
     async def look(self, *hosts: str, parts: frozenset[Part] = EVERYTHING) -> ClusterState:
-        """Read `parts` and these hosts again; the rest stays as it was read before."""
+        """Refresh `parts` of the cluster state and these hosts. The rest keeps its previous
+        values."""
         self.state = await self.tools.observer.refresh(self.state, *hosts, parts=parts)
         self._readings.note(self.now(), parts, self.state)
         self._outages.observe(self.state, hosts)
         return self.state
 
     async def look_everywhere(self) -> ClusterState:
+        """Observe the whole cluster."""
         self.state = await self.tools.observer.observe(self.state)
         self._readings.note(self.now(), EVERYTHING, self.state)
         self._outages.observe(self.state)
         return self.state
 
     async def workloads(self) -> Workloads:
-        """Return the facts about all workloads; raise `Unreachable` if they cannot be read.
+        """Read all workloads, and raise `Unreachable` if that is not possible.
 
-        An incomplete reading is repeated, because a gap of a moment must not cost a pod its surge.
+        An incomplete read is retried, so that a transient error does not cause a pod to be evicted
+        without a surge replica.
         """
-        for left in reversed(range(READINGS)):
+        for attempts_left in reversed(range(READINGS)):
             try:
                 facts = await self.tools.workloads.read()
             except Unreachable:
-                if not left:
+                if not attempts_left:
                     raise
             else:
-                if not facts.gaps or not left:
+                if not facts.gaps or not attempts_left:
                     return facts
             await self.sleep(READ_AGAIN)
         raise AssertionError("unreachable")
@@ -127,35 +133,40 @@ class Context:
     def effect(
         self, name: str, target: str, *, on_host: bool = True
     ) -> AbstractAsyncContextManager[int]:
+        """Return a context manager that guards and journals one side effect. See
+        `Effects.effect`."""
         return self._effects.effect(self.step.id, name, target, on_host=on_host)
 
     async def promptly(self, order: Callable[[], Awaitable[None]]) -> None:
-        """Look and give an order, and do both again where it came too long after the look. The step
-        need not begin anew for that, maybe with something stopped."""
-        for left in reversed(range(ORDERS)):
+        """Run an operation that checks safety and then acts, and retry it if the check expires.
+
+        Retrying here avoids restarting the whole step, possibly while a component is stopped.
+        """
+        for attempts_left in reversed(range(ORDERS)):
             try:
                 return await order()
             except Outdated as error:
-                if not left:
+                if not attempts_left:
                     raise
-                self.waiting(f"{error} Looking again.")
+                self.waiting(f"{error} Retrying.")
 
     def safe_point(self) -> None:
-        """Raise `Interrupted` if the run was asked to stop; nothing is half done here."""
+        """Raise `Interrupted` if the run should stop. Call this only where stopping is safe."""
         if self._stopping():
             raise Interrupted(self._stopping())
 
     def pause(self, why: str, by: str) -> None:
-        """Ask the run to pause; whoever is at a safe point leaves there."""
+        """Request a pause of the run. Each step stops at its next safe point."""
         self._record.append(Paused(why=why, by=by, **self._record.stamp()))
 
     @property
     def quarantined(self) -> set[str]:
-        """Return the nodes that this run leaves behind."""
+        """Return the nodes that this run has quarantined and will not upgrade."""
         return set(self._record.view().quarantined)
 
     def quarantine(self, node: str, why: str) -> bool:
-        """Leave the node behind, closed; False when the policy allows no more of them."""
+        """Quarantine a node, leaving it cordoned. Returns False if the policy's limit is
+        reached."""
         if len(self.quarantined | {node}) > self.policy.limits.max_quarantined:
             return False
         stamp = self._record.stamp()
@@ -163,7 +174,7 @@ class Context:
         return True
 
     def intended(self, owner: str, effect: str, target: str) -> bool:
-        """Return whether the journal says that the run behind `owner` meant to do this."""
+        """Return whether the run identified by `owner` journaled the intent to make this change."""
         return self._record.intended(owner.removeprefix(OWNER_PREFIX), effect, target)
 
     def unhealthy_before(self) -> tuple[str, ...]:
@@ -175,29 +186,33 @@ class Context:
         return self._record.view().step(self.step.id).moved
 
     def way_back(self) -> str:
-        """Return the nearest way back that is open now, as a sentence for a person."""
+        """Return a sentence that describes the nearest available rollback."""
         return ways.told(self.plan, self._record.view(), self.state)
 
     def waiting(self, why: str) -> None:
+        """Report why this step is waiting."""
         self._record.waiting(self.step.id, why)
 
     async def sleep(self, seconds: float) -> None:
         await self.tools.clock.sleep(seconds)
 
     def evidence(self, name: str, value: object) -> None:
-        """Keep an observation for the report."""
+        """Store a value in the journal for the report."""
         data = msgspec.json.encode(value, order="sorted").decode()
         self._record.append(Evidence(name=name, data=data, **self._record.stamp()))
 
     async def asked(
         self, why: Callable[[], Awaitable[str]], seconds: float, every: float = POLL
     ) -> str:
-        """Ask something that no look reads by itself, until it answers "" or `seconds` have passed;
-        returns the last reason."""
-        end = self.now() + seconds
+        """Poll a condition that is not part of the cluster state until it returns "".
+
+        Returns:
+            "" on success, or the last reason if `seconds` have passed.
+        """
+        deadline = self.now() + seconds
         while reason := await why():
             self.waiting(reason)
-            if self.now() >= end:
+            if self.now() >= deadline:
                 break
             await self.sleep(every)
         return reason
@@ -205,18 +220,21 @@ class Context:
     async def until_stable(
         self, why: Why, *hosts: str, apart: float, seconds: float, parts: frozenset[Part]
     ) -> ClusterState:
-        """Look until `why` answers "" now, did so `apart` seconds ago, and in all readings since,
-        whoever made them; else as `until`. The run may be stopped while this wait lasts."""
+        """Wait until a condition has held in every observation for `apart` seconds.
+
+        Observations that earlier steps made count as well. The run may be stopped during this wait.
+        The other arguments are the same as for `until`.
+        """
         deadline = self.now() + seconds
         while True:
             state = await self.until(
                 why, *hosts, seconds=max(0.0, deadline - self.now()), safe=True, parts=parts
             )
             since = self._readings.stood_since(why, parts)
-            rest = apart - (self.now() - since) if since is not None else apart
-            if rest <= 0:
+            remaining = apart - (self.now() - since) if since is not None else apart
+            if remaining <= 0:
                 return state
-            await self.sleep(rest)
+            await self.sleep(remaining)
 
     async def until(
         self,
@@ -230,28 +248,40 @@ class Context:
         parts: frozenset[Part] = EVERYTHING,
         hosts_every: float = 0.0,
     ) -> ClusterState:
-        """Look until `why` answers "" `times` in a row; `Late` with its last reason after
-        `seconds`. `stop` ends the wait early with its reason (a crash loop needs no deadline).
-        `safe`: the run may be stopped while this wait lasts. `parts`: all that `why` and `stop`
-        look at, beside the hosts. `hosts_every`: seconds between two readings of the hosts for as
-        long as `why` gives a reason. Looks at which it answers "" begin `every` seconds apart."""
+        """Poll the cluster until a condition holds, and return the last cluster state.
+
+        Args:
+            why: The condition to wait for.
+            hosts: The hosts to refresh.
+            seconds: The timeout.
+            times: The number of consecutive polls in which the condition must hold.
+            every: The polling interval in seconds.
+            stop: Ends the wait early by returning a reason, for example a crash loop.
+            safe: Whether the run may be stopped during this wait.
+            parts: The parts of the cluster state that `why` and `stop` read, other than the hosts.
+            hosts_every: The interval in seconds for refreshing the hosts while the condition does
+                not hold.
+
+        Raises:
+            Late: The timeout passed, or `stop` returned a reason.
+        """
         deadline = self.now() + seconds
-        good, hosts_due = 0, self.now()
+        successes, hosts_due = 0, self.now()
         while True:
             if safe:
                 self.safe_point()
             began = self.now()
-            whole = good > 0 or began >= min(hosts_due, deadline)
-            state = await self.look(*(hosts if whole else ()), parts=parts)
-            hosts_due = self.now() + hosts_every if whole else hosts_due
+            read_hosts = successes > 0 or began >= min(hosts_due, deadline)
+            state = await self.look(*(hosts if read_hosts else ()), parts=parts)
+            hosts_due = self.now() + hosts_every if read_hosts else hosts_due
             reason = why(state)
-            good = 0 if reason else good + 1
-            if good >= times:
+            successes = 0 if reason else successes + 1
+            if successes >= times:
                 return state
-            if stop is not None and (end := stop(state)):
-                raise Late(end)
+            if stop is not None and (failure := stop(state)):
+                raise Late(failure)
             if reason:
                 self.waiting(reason)
-                if whole and self.now() >= deadline:
+                if read_hosts and self.now() >= deadline:
                     raise Late(f"{reason} This did not change for {seconds:.0f} s.")
             await self.sleep(every if reason else max(0.0, began + every - self.now()))

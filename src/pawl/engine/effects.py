@@ -1,13 +1,14 @@
-"""The guarded step, in one place: fence, intent, act, done.
+"""Guard every side effect: check the fence, journal the intent, act, journal the result.
 
     async with context.effect("stop", "etcd-1") as epoch:
         await runtime.stop("etcd-1", "etcd", 60, epoch)
 
-Before the body the fence is checked and the intention is on disk; after it the journal says that it
-is done. An intent without its end means "may have happened": whoever resumes looks at the cluster.
+The fence is checked and the intent is written to disk before the block runs. The result is
+journaled after it. An intent without a result means that the change may have happened, so a resumed
+run observes the cluster to find out.
 
-`EffectHook` is called right around the act. It exists for whoever must prove that a crash at any
-of these instants is harmless; in an ordinary run nothing is hooked in.
+`EffectHook` is called immediately before and after the change. Tests use it to prove that a crash
+at either point is harmless. A normal run has no hook.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ from pawl.model.errors import Fenced
 from pawl.model.events import EffectDone, EffectIntended
 
 STALLED = 0.5
-"""Seconds after which the fence is checked anew: a journal may wait for its database, or its disk,
-for a minute, and meanwhile others may take the cluster."""
+"""The fence is checked again if journaling the intent took longer than this. A journal write can
+block for a minute, during which another process may take over the cluster."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
-    """One change of the world: `name` is a verb ("stop"), `target` what it is done to."""
+    """One side effect. `name` is a verb, such as "stop", and `target` is the affected object."""
 
     step: str
     name: str
@@ -38,7 +39,7 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EffectHook(Protocol):
-    """Sees every effect; an exception, or the end of the process, may come from either side."""
+    """Called before and after every side effect. Either method may raise or end the process."""
 
     async def before(self, effect: Effect) -> None: ...
 
@@ -54,7 +55,7 @@ class NoHook:
 
 
 class Effects:
-    """Makes guarded effects of one run."""
+    """Guards and journals the side effects of one run."""
 
     def __init__(self, guard: Guard, record: RunJournal, hook: EffectHook) -> None:
         self._guard = guard
@@ -65,9 +66,9 @@ class Effects:
     async def effect(
         self, step: str, name: str, target: str, *, on_host: bool = True
     ) -> AsyncIterator[int]:
-        """Guard and journal one change; yield the epoch that it must carry.
+        """Guard and journal one change, and yield the fencing epoch to send with it.
 
-        `on_host` as in `Guard.check`.
+        See `Guard.check` for `on_host`.
         """
         effect = Effect(step=step, name=name, target=target)
         await self._guard.check(on_host=on_host)

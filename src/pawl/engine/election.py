@@ -1,11 +1,11 @@
-"""Who holds the cluster's Lease, decided as client-go's leader election does.
+"""Acquire, renew and release the cluster's Lease, using client-go's leader election algorithm.
 
-Two machines' clocks are never compared, so a wrong one takes the Lease from nobody and locks nobody
-out. A pawl process remembers when it last saw the Lease change, by a clock of its own that nobody
-can set, and takes it from another only after it has stood unchanged for the whole of its duration.
+The clocks of two machines are never compared, so clock skew cannot steal the Lease or lock a
+process out. Each pawl process records on its monotonic clock when it last saw the Lease change. It
+takes the Lease from another holder only after the Lease has been unchanged for its full duration.
 
-Each write names the version that it replaces, so of two who write at once one is refused and looks
-again. The epoch (leaseTransitions) never falls, and rises with each change of holder.
+Every write includes the resource version that it replaces, so one of two concurrent writers fails
+and reads again. The epoch (leaseTransitions) never decreases, and increases with each new holder.
 """
 
 from __future__ import annotations
@@ -20,27 +20,30 @@ from pawl.model.facts import epochs
 from pawl.ports.lease import LeaseRecord
 
 DURATION = 12.0
-"""Seconds for which the Lease holds. Short, so that another machine may take over soon after a
-pawl has died; long against the 3 s for which a plain API server restart stalls requests."""
+"""The Lease duration. It is short, so that another machine can take over soon after a crash, but
+well above the 3 seconds for which an API server restart can stall requests."""
 LONGEST = 60.0
-"""Seconds after which a Lease is taken, whatever duration somebody has written into it."""
+"""The longest time that pawl waits for a Lease to expire, regardless of its stated duration."""
 ATTEMPTS = 5
 NAME = "kube-system/pawl"
 
 
 class Held(Busy):
-    """Another pawl process has the Lease. `alive`: it has written it since it was first looked at;
-    otherwise it is taken when it has stood unchanged for `lasts` seconds."""
+    """Another pawl process holds the Lease.
+
+    `alive` is true if the holder has renewed the Lease since this process first read it. Otherwise,
+    the Lease can be taken once it has been unchanged for `lasts` seconds.
+    """
 
     def __init__(self, holder: str, alive: bool, lasts: float) -> None:
         self.holder, self.alive, self.lasts = holder, alive, lasts
         super().__init__(
-            f"{holder} is at work on this cluster; let it end, or pause it with `pawl pause`."
+            f"{holder} is working on this cluster. Wait for it to finish, or run `pawl pause`."
         )
 
 
 class Election:
-    """One process's part in it. `held` is the Lease while it is ours."""
+    """The leader election state of one process. `held` is the Lease while this process holds it."""
 
     def __init__(self, lease: LeaseWatch, holder: str) -> None:
         self.held: LeaseRecord | None = None
@@ -49,71 +52,90 @@ class Election:
         self._seen: LeaseRecord | None = None
 
     async def take(self, above: Callable[[int], int], dead: str = "") -> int:
-        """Take the Lease if it is free, ours, of `dead` (a holder that has ended), or has run out;
-        returns the epoch. Raises `Held`.
+        """Acquire the Lease if it is free, expired, or held by this process or by a dead one.
 
-        `above`: from the Lease's own epoch to the one that ours must be higher than."""
+        Args:
+            above: Maps the Lease's epoch to the value that the new epoch must exceed.
+            dead: A holder that is known to have exited.
+
+        Returns:
+            The new epoch.
+
+        Raises:
+            Held: Another process holds the Lease.
+        """
         for _ in range(ATTEMPTS):
-            asked = anyio.current_time()
-            read = await self._lease.read()
-            if read is not None and read.holder not in ("", self._holder, dead):
-                self._wait_out(read, asked)
-            now = read.epoch if read else 0
-            least = above(now)
-            kept = read is not None and read.holder == self._holder and now > least
-            epoch = now if kept else _next(max(now, least))
-            if await self._write(epoch, read):
+            requested_at = anyio.current_time()
+            lease = await self._lease.read()
+            if lease is not None and lease.holder not in ("", self._holder, dead):
+                self._wait_out(lease, requested_at)
+            current = lease.epoch if lease else 0
+            floor = above(current)
+            can_keep_epoch = lease is not None and lease.holder == self._holder and current > floor
+            epoch = current if can_keep_epoch else _next(max(current, floor))
+            if await self._write(epoch, lease):
                 return epoch
         raise _contended()
 
     def _wait_out(self, read: LeaseRecord, asked: float) -> None:
-        """Return when the Lease has run out. Counted from the end of the reading that saw it first
-        to the begin of the one that saw it last."""
-        seen, self._seen = self._seen, read
-        alive = seen is not None and seen.version != read.version and seen.holder == read.holder
+        """Raise `Held` unless the Lease has expired.
+
+        Its age is measured from the end of the first read that returned this version to the start
+        of the latest read.
+        """
+        previous, self._seen = self._seen, read
+        alive = (
+            previous is not None
+            and previous.version != read.version
+            and previous.holder == read.holder
+        )
         if asked - self._lease.since < _lasts(read):
             raise Held(read.holder, alive, _lasts(read))
 
     async def renew(self, above: int = 0) -> int:
-        """Renew the Lease; returns the epoch, which rises when it is not higher than `above`.
+        """Renew the Lease and return its epoch, which is increased if it does not exceed `above`.
 
-        A Lease that somebody has deleted or emptied is written anew, for nobody else has it. Raises
-        `Fenced` when somebody else has, or has had it since."""
+        A Lease that was deleted or cleared is written again, because no other process holds it.
+
+        Raises:
+            Fenced: Another process holds the Lease, or has held it since the last renewal.
+        """
         assert self.held is not None
-        mine = self.held
-        over: LeaseRecord | None = mine
+        ours = self.held
+        current: LeaseRecord | None = ours
         for _ in range(ATTEMPTS):
-            epoch = mine.epoch if mine.epoch > above else _next(above)
-            if await self._write(epoch, over):
+            epoch = ours.epoch if ours.epoch > above else _next(above)
+            if await self._write(epoch, current):
                 return epoch
-            over = await self._lease.read()
-            if over is None or over.holder == self._holder:
-                mine = over or mine
-            elif over.holder or over.epoch != mine.epoch:
+            current = await self._lease.read()
+            if current is None or current.holder == self._holder:
+                ours = current or ours
+            elif current.holder or current.epoch != ours.epoch:
                 raise Fenced(
-                    f"{over.holder or 'another pawl process'} has taken this cluster over (lease "
-                    f"{NAME}, epoch {over.epoch}; ours was {mine.epoch}) and starts again what was "
-                    "left stopped; this pawl process must stop. See `pawl status`."
+                    f"{current.holder or 'another pawl process'} has taken over this cluster "
+                    f"(Lease {NAME}, epoch {current.epoch}; this process had epoch {ours.epoch}) "
+                    "and will restart any stopped components. This process must stop. "
+                    "Run `pawl status`."
                 )
         raise _contended()
 
     async def _write(self, epoch: int, over: LeaseRecord | None) -> bool:
-        wanted = LeaseRecord(holder=self._holder, epoch=epoch, duration=DURATION)
-        written = await self._lease.write(wanted, over)
+        record = LeaseRecord(holder=self._holder, epoch=epoch, duration=DURATION)
+        written = await self._lease.write(record, over)
         if written is not None:
             self.held = written
         return written is not None
 
     async def release(self) -> None:
         """Release the Lease: clear its holder and keep `leaseTransitions`."""
-        over, self.held = self.held, None
+        current, self.held = self.held, None
         for _ in range(ATTEMPTS):
-            if over is None or over.holder != self._holder:
+            if current is None or current.holder != self._holder:
                 return
-            free = LeaseRecord(holder="", epoch=over.epoch, duration=1.0)
-            if await self._lease.write(free, over):
+            free = LeaseRecord(holder="", epoch=current.epoch, duration=1.0)
+            if await self._lease.write(free, current):
                 return
-            over = await self._lease.read()
+            current = await self._lease.read()
 
 
 def _lasts(read: LeaseRecord) -> float:
@@ -124,14 +146,14 @@ def _next(epoch: int) -> int:
     if epoch >= epochs.LAST:
         raise Refused(
             [
-                f"the epochs have come to their end ({epoch}): somebody has set one by "
-                "hand. While no pawl works on this cluster, delete the Lease (kubectl -n "
-                "kube-system delete lease pawl) and, on every host, the file that `layout.epoch` "
-                "names."
+                f"the fencing epoch has reached its maximum ({epoch}), so it was probably set "
+                "manually. While no pawl process is running, delete the Lease (kubectl -n "
+                "kube-system delete lease pawl) and, on every host, the file configured as "
+                "`layout.epoch`."
             ]
         )
     return epoch + 1
 
 
 def _contended() -> Temporary:
-    return Temporary(f"others keep writing the lease {NAME}", delay=1.0)
+    return Temporary(f"other processes keep updating the Lease {NAME}", delay=1.0)

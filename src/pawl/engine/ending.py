@@ -1,4 +1,4 @@
-"""End a run: give back what it took, and put on record how it ended."""
+"""End a run: revert its temporary changes and journal the outcome."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from pawl.steps.startup_failure import with_notes
 
 
 class Ending:
-    """Ends one run: in the task group of its steps, so that what is given back is fenced too."""
+    """Ends one run. It runs in the steps' task group, so that its cleanup is fenced as well."""
 
     def __init__(
         self, run: OneRun, steps: StepRunner, leftovers: Leftovers, watchers: Watchers
@@ -32,7 +32,7 @@ class Ending:
         self._steps, self._leftovers, self._watchers = steps, leftovers, watchers
 
     async def end(self, outcome: str, why: str) -> RunEnded:
-        """Put back what was left out of service (`Leftovers`), and journal the end."""
+        """Restore components that are out of service, then journal and return the outcome."""
         if outcome != "done":
             ctx = self._steps.context(self._steps.aside(LEFT), self._cluster.state)
             why = with_notes(why, *await self._leftovers.leave_none(ctx))
@@ -59,8 +59,8 @@ class Ending:
         """
         view, notes = self._record.view(), []
         for step in self._plan.steps:
-            action, seen = step.action, view.step(step.id)
-            if not isinstance(action, SwapNode) or not seen.attempts or seen.done:
+            action, progress = step.action, view.step(step.id)
+            if not isinstance(action, SwapNode) or not progress.attempts or progress.done:
                 continue
             try:
                 host = action.on(ctx.state)
@@ -72,31 +72,36 @@ class Ending:
         return notes
 
     async def _machines_go_on(self, *, over: bool) -> list[str]:
-        """Give back what was suspended at the provider; the run ends, whatever comes of that."""
+        """Resume the machine provider's suspended processes. A failure is returned as a note."""
         try:
             return await self._steps.insist(
                 self._steps.aside(LEFT), self._cluster.state, partial(abort.machines, over=over)
             )
         except (StepFailed, Unreachable) as error:
-            return [f"What was suspended at the provider of machines is so still: {error}"]
+            return [f"Could not resume the machine provider's suspended processes: {error}"]
 
     async def abort(self, view: RunView, state: ClusterState, why: str) -> RunEnded:
-        """Give back what was taken. A step that was cut in half is finished first, because half a
-        swap is no state to leave a cluster in."""
-        step = self._steps.aside(ABORT)
-        told: list[str] = []
+        """Abort the run and revert its temporary changes.
 
-        async def give_back(ctx: Context) -> str:
-            return await abort.revert_all(ctx, self._plan, view, told)
+        A half-completed step is completed first, so that no component is left stopped.
+        """
+        step = self._steps.aside(ABORT)
+        notes: list[str] = []
+
+        async def revert(ctx: Context) -> str:
+            return await abort.revert_all(ctx, self._plan, view, notes)
 
         try:
-            why = f"{why} {await self._steps.insist(step, state, give_back)}"
+            why = f"{why} {await self._steps.insist(step, state, revert)}"
         except (StepFailed, Unreachable, ArtifactError) as error:
-            done = " ".join([why, *told])
+            summary = " ".join([why, *notes])
             return await self.end(
-                "failed", f"{done} Not all was given back: {error} Again: pawl abort."
+                "failed",
+                f"{summary} Some changes could not be reverted: {error} Run `pawl abort` again.",
             )
         except Interrupted as stop:
-            done = " ".join([why, *told])
-            return await self.end("interrupted", f"{done} Not all was given back: {stop}")
+            summary = " ".join([why, *notes])
+            return await self.end(
+                "interrupted", f"{summary} Some changes were not reverted: {stop}"
+            )
         return await self.end("aborted", why)

@@ -1,13 +1,14 @@
-"""The fence: proof, renewed all the time, that this process still owns the cluster.
+"""Fencing: continuously prove that this process still has exclusive control of the cluster.
 
-Three things exclude each other's failures:
-  the Lease    one holder in the cluster; its epoch rises with each change of holder;
-  the hosts    each keeps the highest epoch it has seen and refuses a lower one, atomically with
-               the change, so a process that slept through its Lease can do nothing more there;
-  the file     one process on this machine, known dead when the lock is free.
+Three mechanisms cover each other's failures:
 
-A Lease that cannot be read (the only API server is being swapped, etcd has lost quorum) does not
-stop work on hosts: their own fence decides there. It does stop everything that no host guards.
+- The Lease has one holder in the cluster. Its epoch increases with each new holder.
+- Each host stores the highest epoch that it has seen, and rejects commands with a lower one
+  atomically with the change. A process that was suspended past its Lease can change nothing there.
+- A lock file admits one process per workstation. If the lock is free, its last holder is dead.
+
+The Lease can be unreadable, for example while the only API server restarts or etcd has no quorum.
+Work on hosts then continues, because the hosts check the epoch. All other changes wait.
 """
 
 from __future__ import annotations
@@ -28,23 +29,29 @@ from pawl.ports.lock import LockNote
 
 RENEW_EVERY = 3.0
 JUST_NOW = 0.5
-"""Seconds for which a renewal counts for effects that no host guards: many evictions at once need
-no renewal each."""
+"""How long a renewal is valid for changes that no host checks, so that concurrent evictions can
+share one renewal."""
 HOST_WAITS = 2.0
-"""Seconds for which work on a host waits for a renewal: while etcd has no quorum every question to
-the API hangs, and starting a stopped member is what brings it back."""
+"""How long a change on a host waits for a renewal. Without etcd quorum every API request hangs, and
+the change may be the member start that restores quorum."""
 HOSTS_AT_ONCE = 64
-"""Hosts that are claimed together."""
+"""The number of hosts that are claimed concurrently."""
 RISES = 3
-"""Times that a host's newer epoch is gone above before it is taken for another process's."""
+"""How often the epoch is raised above a host's epoch before pawl concludes that another process is
+active."""
 
 NOT_NOW = (Unreachable, Refused, StepFailed)
-"""Why a renewal may fail without anybody else owning the cluster: it is tried again."""
+"""Renewal errors that do not mean that another process holds the cluster, and are retried."""
 
 
 class Guard:
-    """Held from `take` to `give_back`. `epoch` is what every effect on a host must carry; `left`
-    is what pawl processes have left out of service, by host, and `own` tells what this one has."""
+    """Exclusive control of the cluster, held from `take` until `give_back`.
+
+    Attributes:
+        epoch: The fencing token that every command to a host must carry.
+        lost: The error that ended this process's control, if any.
+        left: The components that pawl processes have taken out of service, by host.
+    """
 
     def __init__(
         self,
@@ -55,7 +62,7 @@ class Guard:
         known_dead: Callable[[str], bool],
         draw: Callable[[int], int] = secrets.randbelow,
     ) -> None:
-        """Make a guard that holds nothing yet; `draw` returns a random number below another."""
+        """Create a fence that holds nothing yet. `draw` returns a random integer below a limit."""
         self.holder = holder
         self.epoch = 0
         self.lost: Fenced | None = None
@@ -71,11 +78,12 @@ class Guard:
         self._renewed = (float("-inf"), float("-inf"))
 
     def _times(self) -> tuple[float, float]:
-        """Return the monotonic clock and the wall clock, which goes on in a suspended machine."""
+        """Return the monotonic time and the wall-clock time. Only the latter advances while the
+        machine is suspended."""
         return anyio.current_time(), self._clock.now()
 
     def _age(self) -> float:
-        """Return the seconds since the last renewal, by the clock that has gone further."""
+        """Return the seconds since the last renewal, according to the clock that advanced more."""
         return max(now - then for now, then in zip(self._times(), self._renewed, strict=True))
 
     async def take(
@@ -83,150 +91,172 @@ class Guard:
         hosts: Mapping[str, int],
         known: int,
         previous: LockNote,
-        tell: Callable[[str], None] = lambda why: None,
+        tell: Callable[[str], None] = lambda cause: None,
     ) -> list[PawlError]:
-        """Take Lease and hosts; returns why some hosts could not be taken.
+        """Acquire the Lease and claim the hosts.
 
-        `hosts`: the epoch that each one tells. `known`: the last epoch in the journal. `previous`:
-        who had this machine's lock before us. `tell` hears what is waited for. Raises `Refused`
-        naming a living holder."""
-        dead = previous.holder if self._known_dead(previous.holder) else ""
+        Args:
+            hosts: The epoch that each host reports.
+            known: The last epoch in the journal.
+            previous: The previous holder of the local lock.
+            tell: Receives the reason for each wait.
+
+        Returns:
+            An error for each host that could not be claimed.
+
+        Raises:
+            Refused: A live process holds the Lease, or no host could be claimed.
+        """
+        dead_holder = previous.holder if self._known_dead(previous.holder) else ""
         known = max(known, previous.epoch)
 
-        def above(lease: int) -> int:
+        def epoch_floor(lease: int) -> int:
             return epochs.highest(max(known, lease), hosts.values())
 
-        self.epoch = await self._elected(above, dead, tell)
-        silent = await self.claim(hosts)
+        self.epoch = await self._elected(epoch_floor, dead_holder, tell)
+        errors = await self.claim(hosts)
         if not self._claimed:
-            why = f" ({silent[0]})" if silent else ""
+            cause = f" ({errors[0]})" if errors else ""
             raise Refused(
                 [
-                    f"no host answers over SSH{why}, so none would refuse a second pawl: check "
-                    "`pawl status` and the network."
+                    f"no host is reachable over SSH{cause}, so pawl cannot lock out a second pawl "
+                    "process. Check `pawl status` and the network."
                 ]
             )
-        return silent
+        return errors
 
     async def _elected(
         self, above: Callable[[int], int], dead: str, tell: Callable[[str], None]
     ) -> int:
-        """Take the Lease once no live pawl process holds it; return its epoch.
+        """Acquire the Lease once no live pawl process holds it, and return its epoch.
 
-        If the API stays silent for as long as a Lease lasts, perhaps because a killed pawl left a
-        member stopped, a random epoch is drawn: the hosts still admit one process only, and the
-        Lease follows when the API is back. A holder that ended on this machine is not waited for.
+        The API may be unreachable for a whole Lease duration, for example because a killed pawl
+        process left an etcd member stopped. In that case, a random higher epoch is used. The hosts
+        still admit only one process, and the Lease is acquired when the API returns. There is no
+        wait for a holder that has exited on this machine.
         """
-        silent_since: float | None = None
-        told = ""
+        unreachable_since: float | None = None
+        last_reason = ""
         while True:
-            asked = self._times()
+            requested_at = self._times()
             try:
                 epoch = await self._election.take(above, dead)
-                self._renewed = asked
+                self._renewed = requested_at
                 return epoch
             except Held as held:
                 if held.alive:
                     raise
-                silent_since = None
-                why = (
-                    f"{held.holder} has this cluster. It is taken over if it does not show within "
-                    f"{held.lasts:.0f} s that it lives."
+                unreachable_since = None
+                reason = (
+                    f"{held.holder} holds the Lease of this cluster. pawl takes over unless the "
+                    f"Lease is renewed within {held.lasts:.0f} s."
                 )
             except Unreachable as error:
-                silent_since = asked[0] if silent_since is None else silent_since
-                left = silent_since + DURATION - anyio.current_time()
-                if dead or left <= 0:
-                    return above(0) + 1 + self._draw(epochs.DRAWN)
-                why = (
-                    f"The Lease {LEASE}, which tells whether another pawl works here, cannot be "
-                    f"read. If that lasts {DURATION:.0f} s, this one goes on without it. {error}"
+                unreachable_since = (
+                    requested_at[0] if unreachable_since is None else unreachable_since
                 )
-            if why != told:
-                tell(why)
-                told = why
+                remaining = unreachable_since + DURATION - anyio.current_time()
+                if dead or remaining <= 0:
+                    return above(0) + 1 + self._draw(epochs.DRAWN)
+                reason = (
+                    f"Cannot read the Lease {LEASE} to check for another pawl process. pawl "
+                    f"continues without the Lease after {DURATION:.0f} s. {error}"
+                )
+            if reason != last_reason:
+                tell(reason)
+                last_reason = reason
             await self._clock.sleep(LOOK)
 
     async def claim(self, hosts: Collection[str]) -> list[PawlError]:
-        """Make our epoch the hosts'; returns why some could not be asked, or cannot keep it (a full
-        disk must not forbid an abort): such a one is claimed by its first effect. What pawl
-        processes have left out of service there is in `left` afterwards."""
-        silent, newer = await self._claim(hosts)
+        """Store this process's epoch on the hosts, and update `left` from their responses.
+
+        Returns:
+            An error for each host that is unreachable or cannot store the epoch. These errors are
+                not fatal, because a full disk must not prevent an abort. Such a host is claimed by
+                the first command that it receives.
+        """
+        errors, newer = await self._claim(hosts)
         for _ in range(RISES):
             if newer is None:
                 break
             await self._rise(newer)
-            silent, newer = await self._claim(hosts)
+            errors, newer = await self._claim(hosts)
         if newer is not None:
             raise newer
-        return silent
+        return errors
 
     def own(self, left: Left) -> bool:
-        """Return whether it was this process that took it out of service."""
+        """Return whether this process took the component out of service."""
         return left.epoch in self._epochs
 
     async def _claim(self, hosts: Collection[str]) -> tuple[list[PawlError], Fenced | None]:
-        """Claim the hosts; return why some could not be claimed, and who has a newer epoch."""
+        """Claim the hosts. Returns the errors, and the rejection with the highest epoch, if any."""
         epoch, limit = self.epoch, anyio.CapacityLimiter(HOSTS_AT_ONCE)
         self._epochs.add(epoch)
         newer: list[Fenced] = []
-        silent: list[PawlError] = []
+        errors: list[PawlError] = []
 
-        async def one(host: str) -> None:
+        async def claim_host(host: str) -> None:
             async with limit:
                 try:
                     self.left[host] = await self._hosts.claim(host, epoch)
                     self._claimed.add(host)
                 except Fenced as error:
                     if epochs.beyond(error.epoch, epoch):
-                        silent.append(_impossible(error))
+                        errors.append(_impossible(error))
                     else:
                         newer.append(error)
                 except (Unreachable, StepFailed) as error:
-                    silent.append(error)
+                    errors.append(error)
 
         async with anyio.create_task_group() as group:
             for host in hosts:
-                group.start_soon(one, host)
-        return silent, max(newer, key=lambda e: e.epoch, default=None)
+                group.start_soon(claim_host, host)
+        return errors, max(newer, key=lambda e: e.epoch, default=None)
 
     async def _rise(self, newer: Fenced) -> None:
-        """Go above an epoch that a host has seen, if the Lease is ours all the same: then no other
-        process has had it, or only one that cannot reach the API. Raises `newer` otherwise."""
+        """Raise this process's epoch above a host's, provided that this process still holds the
+        Lease.
+
+        The host's epoch then came from a process that has exited or cannot reach the API. If the
+        Lease is not held or cannot be renewed, `newer` is raised.
+        """
         if self._election.held is None:
             raise newer
-        asked = self._times()
+        requested_at = self._times()
         try:
             self.epoch = await self._election.renew(above=newer.epoch)
         except NOT_NOW as error:
             raise newer from error
-        self._renewed = asked
+        self._renewed = requested_at
 
     async def check(self, *, on_host: bool) -> None:
-        """Raise `Fenced` if the cluster is no longer ours. Called right before every effect.
+        """Raise `Fenced` if this process has lost the cluster. Called before every side effect.
 
-        `on_host`: the effect carries the epoch to a host that checks it. All others (Kubernetes
-        objects, machines) need a Lease that was renewed just now.
+        Args:
+            on_host: Whether the change is made on a host, which checks the epoch itself. Changes to
+                Kubernetes objects and machines require a freshly renewed Lease instead.
         """
-        serves = RENEW_EVERY + 1.0 if on_host else JUST_NOW
+        max_age = RENEW_EVERY + 1.0 if on_host else JUST_NOW
         try:
             with anyio.fail_after(HOST_WAITS if on_host else None):
-                await self._renew(serves)
+                await self._renew(max_age)
         except TimeoutError:
-            return  # the host's own fence decides
+            return  # The host checks the epoch itself.
         except NOT_NOW as error:
             if not on_host:
                 raise Temporary(
-                    f"the Lease cannot be renewed ({error}), and without it nothing but hosts "
-                    "may be changed.",
+                    f"cannot renew the Lease ({error}). Without it, pawl can only make changes "
+                    "on hosts.",
                     RENEW_EVERY,
                 ) from error
 
     async def refused(self, epoch: int, why: Fenced) -> PawlError:
-        """Return the error to raise after a host refused this epoch.
+        """Return the error to raise after a host rejected `epoch`.
 
-        Either our epoch has risen meanwhile or must rise, or the host holds an impossible one, or
-        another process has taken the cluster and all effects must end.
+        The error is temporary if this process's epoch has increased since, or could be increased
+        now, or if the host stores an invalid epoch. Otherwise, another process has taken over, and
+        all side effects must stop.
         """
         if self.lost is None and epochs.beyond(why.epoch, self.epoch):
             return _impossible(why)
@@ -237,40 +267,40 @@ class Guard:
                     await self.claim(self._claimed)
         except Fenced as error:
             self.lost = self.lost or error
-        return self.lost or Temporary(f"{why} It was this pawl process that took it again.", 0.0)
+        return self.lost or Temporary(f"{why} This process raised the epoch itself; retrying.", 0.0)
 
     async def _renew(self, serves: float = 0.0) -> None:
-        """Renew the Lease unless the last renewal is at most `serves` seconds old.
+        """Renew the Lease, unless the last renewal is less than `serves` seconds old.
 
-        Many effects begin together, and one renewal serves them all.
+        This lets concurrent side effects share one renewal.
         """
         async with self._renewing:
             if self.lost is not None:
                 raise self.lost
             if self._election.held is not None and self._age() < serves:
                 return
-            asked, before = self._times(), self.epoch
+            requested_at, previous_epoch = self._times(), self.epoch
             try:
                 if self._election.held is None:
-                    # With the epoch that the hosts know, unless others have had the Lease since.
-                    self.epoch = await self._election.take(lambda lease: before - 1)
+                    # Keep the epoch that the hosts know, unless another process held the Lease.
+                    self.epoch = await self._election.take(lambda lease: previous_epoch - 1)
                 else:
                     self.epoch = await self._election.renew()
-                if self.epoch > before:
+                if self.epoch > previous_epoch:
                     await self.claim(self._claimed)
             except Fenced as error:
                 self.lost = error
                 raise
             except Held as held:
-                if held.alive:  # begun while the API was silent to us, and not to that one
+                if held.alive:  # That process could reach the API while this one could not.
                     self.lost = Fenced(
-                        f"{held.holder} has this cluster; this pawl process must stop"
+                        f"{held.holder} holds the Lease of this cluster; this process must stop"
                     )
                 raise
-            self._renewed = asked
+            self._renewed = requested_at
 
     async def keep(self) -> None:
-        """Renew until cancelled or fenced."""
+        """Renew the Lease periodically until this task is canceled or the process is fenced."""
         while self.lost is None:
             await self._clock.sleep(RENEW_EVERY)
             try:
@@ -281,10 +311,10 @@ class Guard:
                 return
 
     async def give_back(self) -> None:
-        """Let others in at once."""
+        """Release the Lease, so that another process can acquire it immediately."""
         if self.lost is not None:
             return
-        with anyio.move_on_after(DURATION):  # by then it has expired by itself
+        with anyio.move_on_after(DURATION):  # The Lease expires after this time anyway.
             try:
                 await self._election.release()
             except NOT_NOW:
@@ -292,10 +322,10 @@ class Guard:
 
 
 def _impossible(why: Fenced) -> Temporary:
-    """Return the error for a host whose epoch no pawl process of this cluster can have had."""
+    """Return the error for a host that stores an epoch that no pawl process can have used."""
     return Temporary(
-        f"{why.host} keeps the epoch {why.epoch}, which no pawl process of this cluster has had, "
-        f"and refuses ours. Nothing is changed there until somebody removes it: rm {why.file} on "
-        f"{why.host}.",
+        f"{why.host} rejects commands because it stores the epoch {why.epoch}, which no pawl "
+        "process of this cluster has used. pawl cannot change this host until you run "
+        f"`rm {why.file}` on {why.host}.",
         5.0,
     )

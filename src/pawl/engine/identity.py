@@ -1,9 +1,8 @@
-"""Who holds the lock: a name that no later process can bear by chance.
+"""Identify the process that holds a lock, with a name that no later process can reuse.
 
-A pid alone is reused; with its start time, its namespace and the boot's id it is unique. The next
-pawl on the same machine can therefore tell a dead holder from a live one without asking it.
-Containers that share a host name do not see each other's processes, so neither can tell whether one
-of the other's lives.
+A PID alone is reused, but it is unique together with the start time, PID namespace and boot ID. A
+later pawl process on the same machine can therefore check whether the holder is still alive.
+Containers that share a host name cannot see each other's processes, so they cannot check this.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ def _boot_id() -> str:
 
 
 def _namespace() -> str:
-    """Return the number of the namespace in which pids of this process count."""
+    """Return the ID of this process's PID namespace."""
     try:
         return os.readlink("/proc/self/ns/pid").strip("pid:[]")
     except OSError:
@@ -33,16 +32,16 @@ def _namespace() -> str:
 
 
 def holder(pid: int | None = None) -> str:
-    """Return the name of this process: "host/boot-id/pid-namespace/pid/start-time"."""
+    """Return the identity of a process as "host/boot-id/pid-namespace/pid/start-time"."""
     pid = pid or os.getpid()
-    here = (socket.gethostname(), _boot_id(), _namespace())
-    return SEPARATOR.join((*here, str(pid), str(start_time(pid))))
+    machine = (socket.gethostname(), _boot_id(), _namespace())
+    return SEPARATOR.join((*machine, str(pid), str(start_time(pid))))
 
 
 def known_dead(name: str) -> bool:
-    """Return whether this holder was a process on this machine and has ended.
+    """Return whether the holder was a process on this machine that has exited.
 
-    Only then may its Lease be taken before it expires.
+    Only then can its Lease be taken before it expires.
     """
     parts = _of_this_machine(name)
     if not parts:
@@ -53,16 +52,16 @@ def known_dead(name: str) -> bool:
 
 
 def lives_here(name: str) -> bool:
-    """Return whether this holder is a process on this machine that has not ended.
+    """Return whether the holder is a running process on this machine.
 
-    Of any other, such as one in a container that was replaced since, nobody here can tell.
+    Returns False if that cannot be determined, for example for a process in another container.
     """
     parts = _of_this_machine(name)
     return parts[1:3] == [_boot_id(), _namespace()] and not known_dead(name)
 
 
 def _of_this_machine(name: str) -> list[str]:
-    """Return the parts of a holder's name, none when it is of another machine or no such name."""
+    """Split a holder identity. Returns [] if it is malformed or belongs to another machine."""
     parts = name.split(SEPARATOR)
-    here = len(parts) == 5 and parts[0] == socket.gethostname() and parts[3].isdecimal()
-    return parts if here else []
+    is_local = len(parts) == 5 and parts[0] == socket.gethostname() and parts[3].isdecimal()
+    return parts if is_local else []

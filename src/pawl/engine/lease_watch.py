@@ -1,7 +1,7 @@
-"""Since when the cluster's Lease stands unchanged, by a clock of this process that nobody can set.
+"""Measure on the monotonic clock how long the cluster's Lease has been unchanged.
 
-Whoever goes on with the run of another machine waits for that one's Lease to run out. It is looked
-at from the first moment on, while the prober starts and the cluster is read.
+A process that resumes another machine's run must wait for that machine's Lease to expire. To
+shorten the wait, polling starts immediately, while the prober starts and the cluster is observed.
 """
 
 from __future__ import annotations
@@ -14,15 +14,19 @@ from pawl.model.errors import PawlError
 from pawl.ports.lease import Lease, LeaseRecord
 
 LOOK = 1.0
-"""Seconds between two looks."""
+"""The interval between reads of the Lease."""
 UNSEEN = 5.0
-"""Seconds without a look after which nobody can tell whether the API was there meanwhile."""
+"""After a longer gap between reads, pawl cannot assume that the API was available during the gap.
+"""
 
 
 class LeaseWatch:
-    """The `Lease` port. `since`: the end of the reading that saw the present version first; nobody
-    can write an unreadable one either, so the time between two good readings does not count when
-    one has failed in between, or nobody has looked for long."""
+    """A `Lease` port that tracks how long the Lease has been unchanged.
+
+    `since` is the time at which the current version was first read. The holder cannot renew the
+    Lease while the API is unavailable, so `since` is moved forward by any period that included a
+    failed read or a long gap between reads.
+    """
 
     def __init__(self, lease: Lease) -> None:
         self.since = 0.0
@@ -32,29 +36,29 @@ class LeaseWatch:
         self._silent = self._written = False
 
     async def read(self) -> LeaseRecord | None:
-        """Return the Lease as it is now; None if there is none."""
-        unseen = anyio.current_time() - self._heard > UNSEEN
+        """Return the current Lease, or None if it does not exist."""
+        has_gap = anyio.current_time() - self._heard > UNSEEN
         try:
-            read = await self._lease.read()
+            lease = await self._lease.read()
         except BaseException:
             self._silent = True
             raise
         now = anyio.current_time()
-        if read is None or read.version != self._version:
-            self._version, self.since = read.version if read else None, now
-        elif self._silent or unseen:
+        if lease is None or lease.version != self._version:
+            self._version, self.since = lease.version if lease else None, now
+        elif self._silent or has_gap:
             self.since += now - self._heard
         self._silent, self._heard = False, now
-        return read
+        return lease
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
-        """Write `wanted` in place of `over`, as the port does."""
+        """Replace `over` with `wanted`. See `Lease.write`."""
         written = await self._lease.write(wanted, over)
         self._written = self._written or written is not None
         return written
 
     async def watch(self) -> None:
-        """Look at it until this process has it, or until cancelled."""
+        """Poll the Lease until this process has written it or the task is canceled."""
         while not self._written:
             with contextlib.suppress(PawlError):
                 await self.read()

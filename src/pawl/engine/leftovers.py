@@ -1,14 +1,14 @@
-"""What another pawl process has taken out of service is put back, whatever becomes of this run.
+"""Restore components that a pawl process took out of service, regardless of how this run ends.
 
-A process that dies, or is fenced, between a stop and a start leaves an etcd member or an API
-server down; one more fault, and the cluster stops. Each host keeps on record what a process has
-stopped there for a while, with the version and the flags that ran, and which API servers it has
-drained, and tells it when the next one claims it. That one puts it back as it was before anything
-else is done, unless its own plan is to finish it; and before it ends it looks once more, so that a
-run which is refused or fails leaves nothing down either.
+A process that crashes or is fenced between a stop and a start leaves an etcd member or API server
+down, and one more failure would then take down the cluster. Each host therefore records which
+components pawl has temporarily stopped, with their version and flags, and which API servers pawl
+has drained. The host returns these records to the next process that claims it.
 
-That includes what the run itself has stopped: it may fail between a stop and a start, be stopped
-where one step ends several static pods, or lose its journal.
+That process restores the components before doing anything else, unless its own plan is about to
+complete their upgrade. It checks again before it exits, so that a refused or failed run leaves
+nothing down. This also covers components that the run itself stopped, because a run can fail
+between a stop and a start, be interrupted while stopping static pods, or lose its journal.
 """
 
 from __future__ import annotations
@@ -31,8 +31,11 @@ from pawl.steps import api_server, etcd_health, startup_failure
 
 
 class Out(NamedTuple):
-    """A component that is out of service on a host: stopped, when `version` says what ran there
-    before; an API server that is only drained, when it is "". `by`: who left it so."""
+    """A component that is stopped, or an API server that is drained.
+
+    `version` is the version that ran before the stop, or "" for a drained API server. `by`
+    describes the responsible process.
+    """
 
     host: str
     component: str
@@ -44,7 +47,7 @@ class Out(NamedTuple):
 
 
 class Leftovers:
-    """What other processes have left, as the hosts have told `guard`, for a run of `plan`."""
+    """Restores the components that the hosts have reported as out of service."""
 
     def __init__(self, guard: Guard, plan: Plan, balancer: LoadBalancerConfig | None) -> None:
         self._guard = guard
@@ -54,66 +57,74 @@ class Leftovers:
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        """Return the hosts where another process left something out of service."""
-        left, own = self._guard.left, self._guard.own
-        return tuple(host for host in left if any(not own(it) for it in left[host]))
+        """Return the hosts on which another process left a component out of service."""
+        records, is_own = self._guard.left, self._guard.own
+        return tuple(
+            host for host in records if any(not is_own(record) for record in records[host])
+        )
 
     def due(self, view: RunView, state: ClusterState) -> list[Out]:
-        """Return what must be put back now and is not this plan's to finish."""
+        """Return the components to restore now, except those whose upgrade this run will
+        complete."""
         return [
-            it
-            for it in self._found(state)
-            if it not in self._tried
-            and _still_out(it, state)
-            and not _planned(it, self._plan, view, state)
+            outage
+            for outage in self._found(state)
+            if outage not in self._tried
+            and _still_out(outage, state)
+            and not _planned(outage, self._plan, view, state)
         ]
 
     async def put_back(self, ctx: Context, out: Sequence[Out]) -> None:
-        """Put each of them back once; a failure is tried again at the end of the run."""
+        """Try once to restore each component. Failures are retried when the run ends."""
         self._tried.update(out)
-        for told in await _put_back(ctx, out):
-            ctx.waiting(told)
+        for note in await _put_back(ctx, out):
+            ctx.waiting(note)
 
     async def leave_none(self, ctx: Context) -> list[str]:
-        """Put everything back when the run ends early; return a sentence on each.
+        """Restore all components when the run ends early, and return one sentence for each.
 
-        That includes what this run was to finish, what it has stopped itself, and what a process
-        without a Lease stopped meanwhile.
+        This includes components whose upgrade this run was going to complete, those that it stopped
+        itself, and those that a process without the Lease has stopped since the run began.
         """
         try:
             await self._guard.claim(list(self._guard.left))
-        except Fenced:  # one host may say so falsely; each of the others decides for itself
+        # One host may be wrong about the epoch. The other hosts check it independently.
+        except Fenced:
             await _put_back(ctx, self._found(ctx.state, own=True))
             raise
         return await _put_back(ctx, self._found(ctx.state, own=True))
 
     def _found(self, state: ClusterState, *, own: bool = False) -> list[Out]:
-        """Return what was left, in the order of repair: a kubelet that starts static pods first,
-        then etcd, then API servers. `own`: also what this run has left."""
+        """Return the components that are out of service, in the order in which to restore them.
 
-        def order(it: Out) -> tuple[bool, int, str]:
-            first = it.component == "kubelet" and bool(stacked.pods_of(it.host, state))
-            return (not first, COMPONENTS.index(it.component), it.host)
+        A kubelet that runs static pods comes first, then etcd, then API servers. If `own` is true,
+        the components that this run took out of service are included.
+        """
+
+        def order(outage: Out) -> tuple[bool, int, str]:
+            first = outage.component == "kubelet" and bool(stacked.pods_of(outage.host, state))
+            return (not first, COMPONENTS.index(outage.component), outage.host)
 
         servers = {b.name: b.host for b in state.balancer}
-        told: dict[tuple[str, str], Out] = {}
-        for host, several in self._guard.left.items():
-            for it in several:
-                ours = self._guard.own(it)
-                if ours and not own:
+        outages: dict[tuple[str, str], Out] = {}
+        for host, records in self._guard.left.items():
+            for record in records:
+                is_own = self._guard.own(record)
+                if is_own and not own:
                     continue
-                by = "this run" if ours else "another pawl"
-                if it.what == "stopped" and it.name in COMPONENTS:
-                    told[host, it.name] = Out(host, it.name, it.version, by)
-                at = servers.get(it.name) if it.what == "drained" else None
-                if at and host in (at, self._balancer_host):  # no other host may say so
-                    drained = Out(at, api_server.COMPONENT, "", by)
-                    told.setdefault((at, api_server.COMPONENT), drained)
-        return sorted(told.values(), key=order)
+                by = "this run" if is_own else "another pawl"
+                if record.what == "stopped" and record.name in COMPONENTS:
+                    outages[host, record.name] = Out(host, record.name, record.version, by)
+                server_host = servers.get(record.name) if record.what == "drained" else None
+                # Other hosts are not trusted to report a drain.
+                if server_host and host in (server_host, self._balancer_host):
+                    drained = Out(server_host, api_server.COMPONENT, "", by)
+                    outages.setdefault((server_host, api_server.COMPONENT), drained)
+        return sorted(outages.values(), key=order)
 
 
 def _still_out(it: Out, state: ClusterState) -> bool:
-    """Return whether it is out of service by these facts."""
+    """Return whether the cluster state confirms that the component is out of service."""
     if not it.version:
         entry = state.balancer_member(it.host)
         return entry is not None and entry.admin != "ready"
@@ -122,67 +133,78 @@ def _still_out(it: Out, state: ClusterState) -> bool:
 
 
 def _planned(it: Out, plan: Plan, view: RunView, state: ClusterState) -> bool:
-    """Return whether this run will finish it.
+    """Return whether this run will bring the component back as part of a step.
 
-    It will if it has begun a step on that host, or if its next swap starts from what was chosen
-    there. A swap that comes later would never have its turn: those before it wait while anything
-    else is down. A run that is aborted finishes only what is half done.
+    This is the case if the run has started a step on that host, or if its next upgrade step starts
+    from the version that is selected there. A later step would never start, because the steps
+    before it wait while any component is down. An aborted run only completes half-completed steps.
     """
     if len(plan.source.members) == 2 and state.installed(it.host, "etcd").state == "down":
-        return False  # two members have no quorum now: end the downtime first
+        return False  # A two-member cluster has lost quorum, so end the downtime first.
     names = {it.host, *(n.name for n in state.nodes if n.host == it.host)}
-    left = [s for s in plan.steps if not view.step(s.id).done]
-    begun = [s.action for s in left if s.action.place in names and view.step(s.id).attempts]
+    remaining = [s for s in plan.steps if not view.step(s.id).done]
+    started = [s.action for s in remaining if s.action.place in names and view.step(s.id).attempts]
     if view.aborted and it.version:
-        return any(action.half_done(state) for action in begun)
-    if begun:
+        return any(action.half_done(state) for action in started)
+    if started:
         return True
-    first = next((s.action for s in left if isinstance(s.action, Swap)), None)
+    first = next((s.action for s in remaining if isinstance(s.action, Swap)), None)
     if first is None or first.component != it.component or first.place not in names:
         return False
     return bool(it.version) and first.source != it.version
 
 
 async def _put_back(ctx: Context, out: Sequence[Out]) -> list[str]:
-    """Start and un-drain them as they were before; returns a sentence on each. What cannot be put
-    back keeps nothing else down."""
-    told: dict[Out, str] = {}
+    """Restart the stopped components and re-enable the drained ones; return one sentence for each.
+
+    A failure for one component does not prevent the others from being restored.
+    """
+    notes: dict[Out, str] = {}
     same_cause: dict[tuple[str, str], list[Out]] = {}
-    for it in out:
-        ctx.waiting(f"{it} was left out of service by {it.by}, and is put back.")
+    for outage in out:
+        ctx.waiting(f"Restoring {outage}, which was left out of service by {outage.by}.")
         try:
-            if it.component == "etcd" and it.version:
-                found = (await ctx.look(it.host)).host(it.host)
-                if what := etcd_health.other_disk(ctx, found):
-                    raise StepFailed(f"the host has {what}, and a voter without its log does harm.")
-            if it.version:
-                async with ctx.effect("revive", f"{it.host}/{it.component}") as epoch:
-                    revive = partial(ctx.tools.runtime.revive, it.host, it.component, epoch)
-                    await startup_failure.unless_crashing(ctx, it.host, it.component, revive)
+            if outage.component == "etcd" and outage.version:
+                found = (await ctx.look(outage.host)).host(outage.host)
+                if mismatch := etcd_health.other_disk(ctx, found):
+                    raise StepFailed(
+                        f"the host has {mismatch}, and starting a voting member without its Raft "
+                        "log is unsafe."
+                    )
+            if outage.version:
+                async with ctx.effect("revive", f"{outage.host}/{outage.component}") as epoch:
+                    revive = partial(ctx.tools.runtime.revive, outage.host, outage.component, epoch)
+                    await startup_failure.unless_crashing(
+                        ctx, outage.host, outage.component, revive
+                    )
         except (StepFailed, Unreachable) as error:
             # A kubelet that is down keeps all its static pods down. Report that once.
-            failed = same_cause.setdefault((it.host, str(error).replace(it.component, "")), [])
-            failed.append(it)
+            failed = same_cause.setdefault(
+                (outage.host, str(error).replace(outage.component, "")), []
+            )
+            failed.append(outage)
             names = ", ".join(each.component for each in failed)
-            subject = f"{names} on {it.host} {'was' if len(failed) == 1 else 'were'}"
-            told |= dict.fromkeys(failed, "")
-            told[it] = f"{subject} left stopped by {it.by}, and cannot be started: {error}"
-    for it in out:
-        if it in told:
+            subject = f"{names} on {outage.host} {'was' if len(failed) == 1 else 'were'}"
+            notes |= dict.fromkeys(failed, "")
+            notes[outage] = f"{subject} left stopped by {outage.by}, and cannot be started: {error}"
+    for outage in out:
+        if outage in notes:
             continue
-        runs = f"runs {it.version} again" if it.version else "is in use again"
-        told[it] = f"{it} was left out of service by {it.by}, and {runs}."
+        outcome = f"runs {outage.version} again" if outage.version else "is in use again"
+        notes[outage] = f"{outage} was left out of service by {outage.by}, and {outcome}."
         try:
-            await _serves(ctx, it)
+            await _serves(ctx, outage)
         except (StepFailed, Unreachable) as error:
-            told[it] = f"{it} was left out of service by {it.by}, and is not well yet: {error}"
-    return [sentence for sentence in told.values() if sentence]
+            notes[outage] = (
+                f"{outage} was left out of service by {outage.by}, and is still unhealthy: {error}"
+            )
+    return [sentence for sentence in notes.values() if sentence]
 
 
 async def _serves(ctx: Context, it: Out) -> None:
     if it.component == "etcd":
         seconds = ctx.timeouts.member_healthy
-        why = partial(etcd_health.not_healthy, it.host)
-        await ctx.until(why, it.host, seconds=seconds, parts=etcd_health.ETCD)
+        condition = partial(etcd_health.not_healthy, it.host)
+        await ctx.until(condition, it.host, seconds=seconds, parts=etcd_health.ETCD)
     elif it.component == api_server.COMPONENT:
         await api_server.enter_balancer(ctx, it.host)

@@ -1,4 +1,4 @@
-"""The steps that a run works on at this moment."""
+"""The steps that a run is currently executing."""
 
 from __future__ import annotations
 
@@ -11,17 +11,20 @@ from pawl.model.plan import Step
 
 @dataclass
 class Live:
-    """`over` is set when a step ends, until the next reading begins: what was read before does not
-    show how that step has left its machine."""
+    """The running steps and their outcome so far.
+
+    `over` is set when a step ends, and is replaced when the next observation starts. While it is
+    set, the cluster state does not yet reflect that step's result.
+    """
 
     steps: dict[str, Step] = field(default_factory=dict)
     breakable: dict[str, anyio.CancelScope] = field(default_factory=dict)
     bound: set[str] = field(default_factory=set)
-    """Steps that end at a safe point when their window closes, or a freeze begins."""
+    """The steps that stop at a safe point when the maintenance window closes or a freeze begins."""
     over: anyio.Event = field(default_factory=anyio.Event)
     fatal: BaseException | None = None
     failed: str = ""
 
     def hosts(self) -> set[str]:
-        """Return the machines that the steps touch."""
+        """Return the hosts that the running steps affect."""
         return {h for s in self.steps.values() for h in s.action.touches}

@@ -1,4 +1,4 @@
-"""What the parts of the engine share of the one run that they serve."""
+"""The objects that the parts of the engine share during one run."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pawl.model.plan import Plan
 
 @dataclass(frozen=True)
 class OneRun:
-    """`live` says how its steps stand, `cluster` how the cluster was when it was last read."""
+    """The plan, ports and mutable state of one run."""
 
     plan: Plan
     tools: Tools

@@ -1,8 +1,8 @@
-"""Tell pawl's own marks on objects from copies.
+"""Distinguish the labels that pawl set on Kubernetes objects from copied or forged ones.
 
-Whoever may write an object may write pawl's labels on it. So a mark counts only if the journal of
-the run that it names says that the run meant to set it. All others neither hold anything up nor
-excuse anything, and are never removed.
+Anyone who can update an object can add pawl's labels to it. A label therefore counts only if the
+journal of the run that it names contains the intent to set it. pawl ignores all other labels, and
+never removes them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pawl.ports.temporary_changes import TemporaryChange
 
 
 def seen(ctx: Context, pod: Pod) -> Pod:
-    """Return the pod without the marks that no run has set."""
+    """Return the pod without any pawl labels that the journal does not confirm."""
     name = f"{pod.namespace}/{pod.name}"
     if pod.released and not ctx.intended(pod.marked_by, "release", name):
         pod = replace(pod, released="")
@@ -25,16 +25,16 @@ def seen(ctx: Context, pod: Pod) -> Pod:
 
 
 async def released(ctx: Context) -> list[Pod]:
-    """Return the pods that a run released from their owner and that still exist."""
+    """Return the existing pods that a run has detached from their controller."""
     return [p for p in await ctx.tools.kube.released() if seen(ctx, p).released]
 
 
 async def temporary_changes(ctx: Context) -> tuple[TemporaryChange, ...]:
     """Return the temporary changes that a run has made and not reverted."""
 
-    def counts(x: TemporaryChange) -> bool:
+    def is_confirmed(x: TemporaryChange) -> bool:
         if x.what == "victim":
             return ctx.intended(x.owner, "choose", f"{x.namespace}/{x.object.partition('/')[2]}")
         return ctx.intended(x.owner, x.what, x.name)
 
-    return tuple(x for x in await ctx.tools.temporary_changes.active() if counts(x))
+    return tuple(x for x in await ctx.tools.temporary_changes.active() if is_confirmed(x))

@@ -73,10 +73,10 @@ async def read(tools: Tools, plan: Plan) -> set[PlanStatus]:
             errors.append(error)
             return None
 
-    found = await gather(status, sorted(names))
+    statuses = await gather(status, sorted(names))
     if errors and len(errors) == len(names):
         raise Unreachable(
             f"Cannot verify plan {digest[:12]}, because no etcd or control plane host responds: "
             f"{errors[0]}"
         )
-    return {it for it in found if it is not None}
+    return {result for result in statuses if result is not None}

@@ -1,7 +1,7 @@
-"""Keep the readings of the last moments, whoever made them.
+"""Keep the most recent observations of all steps.
 
-A rule that must have held for a while ("all other voters healthy, twice, 2 s apart") need not wait
-again: the step before it has looked at the same members all along.
+A condition that must have held for some time, such as "all other voting members were healthy in two
+polls 2 seconds apart", can then use the previous step's observations instead of waiting again.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.ports.observer import Part
 
 KEPT = 24
-"""Readings that are kept: a step that waits makes four a second at most, so six seconds or more."""
+"""The number of observations to keep. At up to four polls per second, this covers at least 6 s."""
 
 
 class Readings:
@@ -21,19 +21,21 @@ class Readings:
         self._kept: deque[tuple[float, frozenset[Part], ClusterState]] = deque(maxlen=KEPT)
 
     def note(self, at: float, parts: frozenset[Part], state: ClusterState) -> None:
-        """Add a reading; `at` is a time of the monotonic clock."""
+        """Add an observation of `parts`. `at` is the monotonic time in seconds."""
         self._kept.append((at, parts, state))
 
     def stood_since(
         self, why: Callable[[ClusterState], str], parts: frozenset[Part]
     ) -> float | None:
-        """Return since when `why` has answered "" in all readings that hold `parts`.
+        """Return the time since which the condition has held in all observations that include
+        `parts`.
 
-        Return None if the last such reading says otherwise, or if there is none.
+        Returns None if there is no such observation, or if the condition does not hold in the
+        latest.
         """
         since = None
-        for at, read, state in reversed(self._kept):
-            if parts <= read:
+        for at, observed_parts, state in reversed(self._kept):
+            if parts <= observed_parts:
                 if why(state):
                     break
                 since = at

@@ -1,4 +1,4 @@
-"""Write a run's events to the journal, and tell the screen."""
+"""Write a run's events to the journal and forward them to the progress display."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from pawl.rules import run_view
 from pawl.rules.run_view import RunView
 
 APPROVALS = ""
-"""The stream of approvals that name a plan and no run: they are given before there is one."""
+"""The journal stream for approvals, which refer to a plan and are given before a run exists."""
 
 
 class Stamp(TypedDict):
@@ -30,8 +30,11 @@ class Stamp(TypedDict):
 
 
 class Narrator:
-    """Watches a run. The base class is silent; `event` sees what is journalled, `passing` the
-    present reason of a wait, each time it is looked at."""
+    """Receives the progress of a run. The base class ignores it.
+
+    `event` is called for each journaled event, and `passing` with the current reason for waiting
+    after each poll.
+    """
 
     def event(self, event: AnyEvent) -> None:
         return
@@ -41,6 +44,8 @@ class Narrator:
 
 
 class RunJournal:
+    """The journal of one run, with a cached view of the run's state."""
+
     def __init__(
         self, journal: Journal, clock: Clock, guard: Guard, run: str, narrator: Narrator
     ) -> None:
@@ -54,16 +59,17 @@ class RunJournal:
         self._mark = 0
         self._intents: dict[str, tuple[set[tuple[str, str]], int]] = {}
         self.lost = False
-        """Set when the journal fails: from then on the narrator alone is told."""
+        """Set when the journal has failed. Later events only go to the listener."""
 
     def stamp(self) -> Stamp:
+        """Return the fields that every event of this run carries."""
         return Stamp(at=self._clock.now(), run=self.run, epoch=self._guard.epoch)
 
     def append(self, event: AnyEvent) -> None:
-        """Write the event to disk, then tell the narrator.
+        """Write the event to disk, then pass it to the listener.
 
-        The end of a step also ends every wait, so that a later wait is timed anew even if its
-        reason is the same.
+        The end of a step also ends all waits, so that a later wait with the same reason is timed
+        separately.
         """
         if isinstance(event, StepDone | StepFailed):
             self._waits.clear()
@@ -81,9 +87,10 @@ class RunJournal:
         self.narrator.passing(step, why)
 
     def view(self) -> RunView:
-        """Return the run as the journal tells it now.
+        """Return the current state of the run according to the journal.
 
-        Other processes write there too (pause, abort, approvals), so new events are read each time.
+        Other processes also write to the journal (pause, abort, approvals), so each call reads the
+        new events.
         """
         if self.lost:
             return self._view
@@ -96,14 +103,17 @@ class RunJournal:
         return self._view
 
     def intended(self, run: str, effect: str, target: str) -> bool:
-        """Return whether a run of this journal meant to do this. `run` is what a mark says: any
-        text, also one that a database refuses."""
+        """Return whether a run journaled the intent to make this change.
+
+        `run` comes from a label and is untrusted. It may contain characters that the database
+        rejects.
+        """
         if not run.isprintable():
             return False
-        known, mark = self._intents.get(run, (set(), 0))
-        events, mark = self._journal.since(mark, run)
+        known, cursor = self._intents.get(run, (set(), 0))
+        events, cursor = self._journal.since(cursor, run)
         known |= {(e.effect, e.target) for e in events if isinstance(e, EffectIntended)}
-        self._intents[run] = known, mark
+        self._intents[run] = known, cursor
         return (effect, target) in known
 
 
@@ -113,5 +123,5 @@ def expired_approvals(digest: str, at: float) -> Evidence:
 
 
 def view_of(journal: Journal, run: str) -> RunView:
-    """Return the run as the journal tells it now, with approvals given by digest alone."""
+    """Return the state of a run from the journal, including the approvals of its plan."""
     return run_view.fold((*journal.events(APPROVALS), *journal.events(run)))

@@ -1,12 +1,12 @@
-"""The one tick loop, and the only caller of executors.
+"""The control loop that executes a plan.
 
-    lock file, Lease, epoch on every host
+    acquire the lock file, the Lease and the epoch on every host
     loop { observe -> decide -> perform -> journal }
-    give back
+    release
 
-`decide` is pure and sees fresh facts each time; the runner only does what it says. Whatever ends
-the process, the next one takes the lock, raises the epoch, reads the cluster and goes on: a step
-that was begun is begun again, and finds its work done or half done.
+`decide` is a pure function of the current cluster state, and the runner only carries out its
+decisions. If the process dies, the next one acquires the lock, raises the epoch, observes the
+cluster and resumes. A step that was in progress starts again and skips the work that is complete.
 """
 
 from __future__ import annotations
@@ -45,16 +45,17 @@ from pawl.steps import gates
 
 T = TypeVar("T")
 TICK = 1.0
-"""Seconds between two looks while something is waited for."""
+"""The interval between observations while the run is waiting."""
 TICK_BUSY = 5.0
-"""The same while a step runs, which looks for itself: only its end lets others start."""
+"""The interval while a step is running. The step makes its own observations, and the loop wakes up
+as soon as it ends."""
 FRESH = 1.0
-"""Seconds for which a reading serves the start of several steps at once; each looks for itself."""
+"""How long one observation can be used to start several steps. Each step then observes again."""
 
 
 @dataclass
 class Stop:
-    """Set by a signal: stop at the next safe point, and why."""
+    """A request, usually from a signal handler, to stop the run at the next safe point."""
 
     why: str = ""
 
@@ -66,7 +67,7 @@ class Stop:
 
 
 class Runner:
-    """Runs one plan once: `run()` returns when the plan is done, or when it cannot go on."""
+    """Executes one plan. `run()` returns when the plan is complete or the run cannot continue."""
 
     def __init__(
         self,
@@ -104,9 +105,11 @@ class Runner:
         )
 
     async def run(self) -> RunEnded:
-        """Run the plan to its end or its next stop; return how it ended.
+        """Execute the plan until it completes or stops, and return the final event.
 
-        Raises `Refused` if another pawl holds the cluster, `Fenced` if one took it over.
+        Raises:
+            Refused: Another pawl process holds the cluster.
+            Fenced: Another pawl process took over during the run.
         """
         previous = self._lock.acquire()
         try:
@@ -116,11 +119,11 @@ class Runner:
 
     async def _with_lock(self, previous: LockNote) -> RunEnded:
         state = await self._cluster.read_fully()
-        known = self._record.view()
-        if wrong := gates.clocks(self._plan, known, state, self._tools.config):
-            raise Refused(wrong)
-        reached = {h.name: h.epoch for h in state.hosts if h.reachable}
-        for error in await self._guard.take(reached, known.epoch, previous, self._tell):
+        run_state = self._record.view()
+        if clock_errors := gates.clocks(self._plan, run_state, state, self._tools.config):
+            raise Refused(clock_errors)
+        host_epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
+        for error in await self._guard.take(host_epochs, run_state.epoch, previous, self._tell):
             self._tell(str(error))
         self._lock.note(
             LockNote(holder=self._guard.holder, epoch=self._guard.epoch, run=self._record.run)
@@ -134,7 +137,7 @@ class Runner:
             RunStarted(
                 plan=self._plan.digest,
                 operator=self._guard.holder,
-                resumed=bool(known.run),
+                resumed=bool(run_state.run),
                 waits=self._wait_for_approval,
                 **self._record.stamp(),
             )
@@ -143,12 +146,12 @@ class Runner:
             ended = await self._with_steps(partial(self._loop, state))
         except JournalLost as lost:
             self._record.lost = True
-            told = await self._with_steps(self._put_back)
+            notes = await self._with_steps(self._put_back)
             await self._guard.give_back()
-            raise JournalLost(" ".join([str(lost), *told])) from lost
+            raise JournalLost(" ".join([str(lost), *notes])) from lost
         except PawlError:
             raise
-        except Exception:  # a mistake in pawl, which has broken off all steps
+        except Exception:  # A bug in pawl has canceled all steps.
             with suppress(Exception):
                 await self._with_steps(self._put_back)
                 await self._guard.give_back()
@@ -162,31 +165,33 @@ class Runner:
         return ended
 
     async def _with_steps(self, act: Callable[[StepRunner, Watchers], Awaitable[T]]) -> T:
-        """Do something with what performs steps, while the Lease is kept."""
+        """Run an operation with a step runner, while the Lease is renewed in the background."""
         try:
             async with anyio.create_task_group() as group:
                 group.start_soon(self._guard.keep)
                 watchers = Watchers(group, self._run)
-                done = await act(StepRunner(group, self._run, watchers, self._stop.asked), watchers)
+                result = await act(
+                    StepRunner(group, self._run, watchers, self._stop.asked), watchers
+                )
                 group.cancel_scope.cancel()
         except BaseExceptionGroup as errors:
             raise innermost(errors) from errors
-        return done
+        return result
 
     async def _put_back(self, steps: StepRunner, _: Watchers) -> list[str]:
-        """Start what this run has stopped, as each host has it on record; return a sentence on
-        each."""
+        """Restart the components that this run stopped, and return one sentence for each."""
         return await self._leftovers.leave_none(
             steps.context(steps.aside(LEFT), self._cluster.state)
         )
 
     def _tell(self, why: str) -> None:
-        """Tell the narrator what is waited for before the run begins, without journalling it."""
+        """Report a wait that occurs before the run starts, without journaling it."""
         self._record.narrator.event(Waiting(step="", why=why, **self._record.stamp()))
 
     async def _loop(self, state: ClusterState, steps: StepRunner, watchers: Watchers) -> RunEnded:
         ending = Ending(self._run, steps, self._leftovers, watchers)
-        if hosts := self._leftovers.hosts:  # it was perhaps left after they were read
+        # A component may have been stopped after the last observation.
+        if hosts := self._leftovers.hosts:
             state = await self._tools.observer.refresh(state, *hosts)
         while True:
             if steps.stopping():
@@ -197,51 +202,52 @@ class Runner:
             if self._guard.lost is not None:
                 raise self._guard.lost
             if self._live.over.is_set() and not steps.stopping():
-                state = await self._cluster.read(state)  # a step has ended since that was begun
+                # A step has ended since the last observation started.
+                state = await self._cluster.read(state)
                 continue
             view = run_view.left(self._record.view(), self._live.steps)
             view = self._found_done(view, state)
             if not self._live.steps:
-                if self._live.failed:  # a person looks at it first, whoever asked for a stop too
+                if self._live.failed:  # A failure takes precedence over a stop request.
                     return await ending.end("failed", self._live.failed)
                 if self._stop.asked() and not view.aborted:
                     return await ending.end("interrupted", self._stop.asked())
-                if out := self._leftovers.due(view, state):
+                if outages := self._leftovers.due(view, state):
                     ctx = steps.context(steps.aside(LEFT), state)
-                    await self._leftovers.put_back(ctx, out)
+                    await self._leftovers.put_back(ctx, outages)
                     state = await self._cluster.read_fully(state)
                     continue
-            answer = decide(
+            decision = decide(
                 self._plan, view, state, self._tools.clock.now(), self._tools.config.policy
             )
-            match answer:
+            match decision:
                 case Done():
-                    return await ending.end("done", answer.why)
+                    return await ending.end("done", decision.why)
                 case Halt() if not self._live.steps:
-                    if answer.outcome == "aborted":
-                        return await ending.abort(view, state, answer.why)
-                    return await ending.end(answer.outcome, answer.why)
-                case Start() if not steps.stopping() and steps.may_begin(answer.step):
-                    steps.begin(answer, view, state)
+                    if decision.outcome == "aborted":
+                        return await ending.abort(view, state, decision.why)
+                    return await ending.end(decision.outcome, decision.why)
+                case Start() if not steps.stopping() and steps.may_begin(decision.step):
+                    steps.begin(decision, view, state)
                     if self._cluster.age > FRESH:
                         state = await self._cluster.read(state)
                     continue
-                case Wait() if self._only_approval(answer):
-                    return await ending.end("paused", answer.why)
-                case Wait() if answer.step not in self._live.steps:
-                    self._record.waiting(answer.step, answer.why, trouble=answer.trouble)
-            await self._rest(answer)
+                case Wait() if self._only_approval(decision):
+                    return await ending.end("paused", decision.why)
+                case Wait() if decision.step not in self._live.steps:
+                    self._record.waiting(decision.step, decision.why, trouble=decision.trouble)
+            await self._rest(decision)
             if self._live.fatal is not None or self._guard.lost is not None:
                 continue
-            for_cluster = isinstance(answer, Wait) and answer.until is not None
+            for_cluster = isinstance(decision, Wait) and decision.until is not None
             state = await self._cluster.read(state, for_cluster=for_cluster)
 
     def _only_approval(self, answer: Wait) -> bool:
-        """Return whether only an approval is missing and this run does not wait for one."""
+        """Return whether the run needs only an approval and is configured not to wait for it."""
         return not self._wait_for_approval and not self._live.steps and answer.until is None
 
     async def _rest(self, answer: object) -> None:
-        """Sleep until a step ends or it is time to look again."""
+        """Sleep until a step ends or the next observation is due."""
         seconds = TICK_BUSY if self._live.steps else TICK
         if isinstance(answer, Wait) and answer.until is not None:
             seconds = min(TICK, max(0.1, answer.until - self._tools.clock.now()))
@@ -249,16 +255,19 @@ class Runner:
             await self._live.over.wait()
 
     def _found_done(self, view: RunView, state: ClusterState) -> RunView:
-        """Put on record what stands already: done by a process that died before it could say so,
-        or by somebody else. Once told, a step is not taken for undone when a later step of the
-        same machine passes through the states in between."""
-        found = [
+        """Journal the steps whose end state already holds, and return the updated run state.
+
+        Such a step was completed manually, or by a process that died before journaling it.
+        Recording it prevents the step from appearing incomplete while a later step changes the same
+        host.
+        """
+        completed = [
             step_id
             for step_id in finished(self._plan, view, state)
             if not view.step(step_id).done and step_id not in self._live.steps
         ]
         for step in self._plan.steps:
-            if step.id in found:
+            if step.id in completed:
                 note = "Already done."
                 self._record.append(StepDone(step=step.id, note=note, **self._record.stamp()))
-        return run_view.left(self._record.view(), self._live.steps) if found else view
+        return run_view.left(self._record.view(), self._live.steps) if completed else view

@@ -1,10 +1,11 @@
-"""Begin the steps of a run and perform each in a task of its own.
+"""Start the steps of a run, and execute each in its own task.
 
-How a step may fail, and what follows:
-  Temporary, Unreachable   looked at again here, a few times; then it counts as a failure, which
-                           `decide` retries within its budget
-  StepFailed               a definite answer: the run stops at once and says how to go on
-  Fenced                   somebody else owns the cluster: stop, touch nothing, give back nothing
+Errors are handled by type:
+
+- `Temporary` and `Unreachable` are retried a few times here. They then count as a failed attempt,
+  which `decide` retries up to its limit.
+- `StepFailed` is final. The run stops immediately and explains how to continue.
+- `Fenced` means that another process controls the cluster. The run stops without any cleanup.
 """
 
 from __future__ import annotations
@@ -45,19 +46,19 @@ from pawl.steps import perform
 
 T = TypeVar("T")
 LOOK_AGAIN = 6
-"""Times that a step is looked at again after a lost answer, before that counts as a failure."""
+"""How often a step is attempted after transient errors before the attempt counts as failed."""
 UNREACHABLE_DELAY = 2.0
 BREAKABLE = (StageBinaries, StageImages, BackupEtcd)
-"""Steps that are broken off wherever they are when the run is to stop: an upload or a download may
-take minutes, and leaves nothing but a throw-away directory."""
+"""Steps that are canceled immediately when the run stops. Their transfers can take minutes, and
+canceling leaves only a temporary directory."""
 LEFT = "left-out"
-"""The step in which it puts back what was left out of service; nothing stops this one."""
+"""The ID of the internal step that restores out-of-service components. It cannot be stopped."""
 ABORT = "abort"
-"""The step in which a run gives back what it took: that it was aborted does not stop this one."""
+"""The ID of the internal step that reverts an aborted run's changes. Only a signal stops it."""
 
 
 class StepRunner:
-    """The steps of one run. Their tasks belong to `group`."""
+    """Executes the steps of one run as tasks of `group`."""
 
     def __init__(
         self, group: TaskGroup, run: OneRun, watchers: Watchers, stop: Callable[[], str]
@@ -76,12 +77,12 @@ class StepRunner:
         )
 
     def _pause(self, why: str) -> None:
-        """Pause the run because an invariant is broken; say it once until somebody resumes."""
+        """Pause the run because an invariant is violated, unless the run is already paused."""
         if not self._record.view().paused:
             self._record.append(Paused(why=why, by="pawl", **self._record.stamp()))
 
     def stopping(self) -> str:
-        """Return why no step may begin and long ones must stop at a safe point; "" to go on."""
+        """Return why the run must stop at the next safe point, or "" if it can continue."""
         if self._stop():
             return self._stop()
         if self._live.failed:
@@ -90,34 +91,36 @@ class StepRunner:
         return view.paused or view.aborted
 
     def _leaving(self, step: Step) -> str:
-        """Return why this step must stop at a safe point; "" to go on."""
+        """Return why this step must stop at the next safe point, or "" if it can continue."""
         closed = step.id in self._live.bound and self._closed()
         return self.stopping() or ("The window has closed." if closed else "")
 
     def _closed(self) -> bool:
-        """Return whether windows or freezes hold the run now; they may change while a step runs."""
+        """Return whether a maintenance window or freeze blocks the run. Both can change at any
+        time."""
         schedule, now = self._tools.config.policy.schedule, self._tools.clock.now()
         if hours.closes(schedule, now) > now:
             return False
         return not hours.free(self._plan, self._record.view(), schedule)
 
     def may_begin(self, step: Step) -> bool:
-        """Return whether the step may run beside the live ones.
+        """Return whether the step can run concurrently with the running steps.
 
-        Two steps never work on one machine at once. Binaries are uploaded only while no machine is
-        worked on (during a soak, say), because an upload slows a swap down.
+        Two steps never work on the same host. Binaries are uploaded only while no host is being
+        changed, for example during a soak, because an upload slows down a restart.
         """
-        live = self._live.steps.values()
-        laying = [s for s in live if isinstance(s.action, StageBinaries)]
+        running = self._live.steps.values()
+        uploads = [s for s in running if isinstance(s.action, StageBinaries)]
         busy = {
-            h for s in live if not isinstance(s.action, StageBinaries) for h in s.action.touches
+            h for s in running if not isinstance(s.action, StageBinaries) for h in s.action.touches
         }
         if isinstance(step.action, StageBinaries):
-            return len(laying) < UPLOADS and not busy
+            return len(uploads) < UPLOADS and not busy
         touches = step.action.touches
-        return not touches or (not laying and not busy.intersection(touches))
+        return not touches or (not uploads and not busy.intersection(touches))
 
     def begin(self, start: Start, view: RunView, state: ClusterState) -> None:
+        """Journal the start of a step and execute it in a new task."""
         step = start.step
         self._record.append(
             StepStarted(
@@ -129,15 +132,15 @@ class StepRunner:
         )
         self._live.steps[step.id] = step
         self._cluster.touch(step.action.touches)
-        # One that only watches may outlast the window, and so may one that ends half-done work.
+        # Steps that only observe, or that complete half-completed work, may run past the window.
         if not step.action.ALWAYS and not self._closed():
             self._live.bound.add(step.id)
         self._watchers.begun()
-        fresh = not view.step(step.id).attempts
+        is_first_attempt = not view.step(step.id).attempts
         scope = anyio.CancelScope()
         if isinstance(step.action, BREAKABLE):
             self._live.breakable[step.id] = scope
-        self._group.start_soon(self._perform, step, state, fresh, scope)
+        self._group.start_soon(self._perform, step, state, is_first_attempt, scope)
 
     async def _perform(
         self, step: Step, state: ClusterState, fresh: bool, scope: anyio.CancelScope
@@ -145,19 +148,20 @@ class StepRunner:
         try:
             if fresh:
                 self._assert_invariants(step, state)
-            with scope:  # a step that is broken off stays begun too
+            with scope:  # A canceled step stays in progress.
                 note = await self.insist(step, state, lambda ctx: perform(step.action, ctx))
                 self._record.append(StepDone(step=step.id, note=note, **self._record.stamp()))
         except Interrupted:
-            return  # it stays begun: whoever goes on begins it again
+            return  # The step stays in progress, and starts again when the run resumes.
         except (Temporary, Unreachable) as error:
             self._failed(step, str(error))
         except (StepFailed, ArtifactError, Refused) as error:
             self._live.failed = self._live.failed or f"{step.id}: {error}"
             self._failed(step, str(error))
         except PawlError as error:
-            self._live.fatal = error  # Fenced, or the journal is lost
-        except Exception as error:  # it must not break off what other steps have half done
+            self._live.fatal = error  # The process was fenced, or the journal failed.
+        # A bug must not cancel other steps while they are half complete.
+        except Exception as error:
             why = self._mistake(error)
             self._live.failed = self._live.failed or f"{step.id}: {why}"
             self._failed(step, why)
@@ -175,46 +179,50 @@ class StepRunner:
             self._live.fatal = error
 
     def _mistake(self, error: Exception) -> str:
-        """Journal the traceback of an unexpected error; return the error as a sentence."""
+        """Journal the traceback of an unexpected error, and return a message for the operator."""
         with contextlib.suppress(PawlError):
-            told = "".join(traceback.format_exception(error))
-            data = msgspec.json.encode(told).decode()
+            trace = "".join(traceback.format_exception(error))
+            data = msgspec.json.encode(trace).decode()
             self._record.append(Evidence(name="mistake", data=data, **self._record.stamp()))
-        return f"this is a mistake in pawl: {error!r}. The journal holds its traceback."
+        return f"this is a bug in pawl: {error!r}. The traceback is in the journal."
 
     async def insist(
         self, step: Step, state: ClusterState, act: Callable[[Context], Awaitable[T]]
     ) -> T:
-        """Perform the step, and look again after a lost answer: the work may be done or not."""
-        for turn in range(LOOK_AGAIN):
+        """Run an operation, retrying after transient errors.
+
+        The state is refreshed before each retry, because the failed call may have taken effect.
+        """
+        for attempt in range(LOOK_AGAIN):
             ctx = self.context(step, state)
             try:
                 return await act(ctx)
             except (Temporary, Unreachable) as error:
                 if (lost := self._run.guard.lost) is not None:
-                    raise lost from error  # that is why, whatever was seen meanwhile
-                if turn == LOOK_AGAIN - 1:
+                    raise lost from error  # Losing the fence is the root cause of the error.
+                if attempt == LOOK_AGAIN - 1:
                     raise
                 delay = error.delay if isinstance(error, Temporary) else UNREACHABLE_DELAY
-                self._record.waiting(step.id, f"{error} Looking again.")
+                self._record.waiting(step.id, f"{error} Retrying.")
                 await self._tools.clock.sleep(delay)
                 state = await self._tools.observer.refresh(ctx.state, *step.action.touches)
         raise AssertionError("unreachable")
 
     def _assert_invariants(self, step: Step, state: ClusterState) -> None:
-        """Raise unless the invariants hold at the step's worst moment and at its end.
+        """Raise unless the invariants hold during the step and after it.
 
-        The planner has asserted the same; this is the second time, right before the effect.
+        The planner has already checked this. The check is repeated here against the live state.
         """
         broken = invariants.broken_by(step.action, state)
         if broken and self._live.steps.keys() <= {step.id}:
             raise Unclassifiable(f"it would break an invariant: {' '.join(broken)}")
 
     def aside(self, name: str) -> Step:
-        """Return a step that is in no plan, for what a run does beside its steps."""
+        """Return a step that is not part of the plan, for cleanup and recovery work."""
         return Step(id=name, phase="landed", action=Landed())
 
     def context(self, step: Step, state: ClusterState) -> Context:
+        """Create the context for one attempt of a step."""
         stopping = {ABORT: self._stop, LEFT: lambda: ""}
         return Context(
             self._run,

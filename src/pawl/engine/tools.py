@@ -1,6 +1,6 @@
-"""What the engine works with: every port of one cluster, and nothing that knows an adapter.
+"""The ports of one cluster that the engine needs.
 
-`pawl.app.wiring.Session` is one; the simulator hands out another.
+`pawl.app.wiring.Session` provides them for a real cluster, and the simulator provides its own.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Tools(Protocol):
     def config(self) -> Config: ...
     @property
     def path(self) -> Path:
-        """Return the configuration file; relative paths in it start at its directory."""
+        """Return the path of the configuration file, which is the base for its relative paths."""
         ...
 
     @property
@@ -46,7 +46,7 @@ class Tools(Protocol):
     def runtime(self) -> Runtime: ...
     @property
     def kubeadm(self) -> Kubeadm | None:
-        """Return the port to kubeadm, None if kubeadm did not make the cluster."""
+        """Return the kubeadm port, or None if the cluster was not created by kubeadm."""
         ...
 
     @property
@@ -71,10 +71,11 @@ class Tools(Protocol):
     def artifacts(self) -> Artifacts: ...
     @property
     def gating(self) -> Gating | None:
-        """Return what a run needs for gates, None if there are no metrics or gates are off."""
+        """Return the health check setup, or None if metrics are not configured or checks are
+        off."""
         ...
 
     @property
     def silencing(self) -> Silencing | None:
-        """Return what a run needs to silence alerts, None if no Alertmanager is configured."""
+        """Return the alert silencing setup, or None if no Alertmanager is configured."""
         ...

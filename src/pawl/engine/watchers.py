@@ -1,4 +1,4 @@
-"""Watch beside the steps of a run: gates over measurements, and silences for machines in work."""
+"""Background tasks of a run: metric health checks, and alert silences for hosts being upgraded."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from pawl.model.actions import StageBinaries, StageImages
 
 
 class Watchers:
-    """Watches in tasks of `group`, as far as there is a metrics server and an Alertmanager."""
+    """Starts each background task in `group`, if its metrics server or Alertmanager is
+    configured."""
 
     def __init__(self, group: TaskGroup, run: OneRun) -> None:
         tools, record = run.tools, run.record
@@ -21,7 +22,7 @@ class Watchers:
         self._silencer: Silencer | None = None
         if (gating := tools.gating) is not None:
             if run.plan.goes_back:
-                held = "because nothing may stand in the way of going back."
+                held = "because health checks never block a rollback."
                 gating = msgspec.structs.replace(gating, held=held)
             self._gates = GateWatch(
                 gating,
@@ -44,11 +45,11 @@ class Watchers:
             group.start_soon(self._silencer.keep)
 
     def hold(self, since: float) -> str:
-        """Return why the gates hold what was watched since then; "" if they do not."""
+        """Return why the health checks block progress for the period since `since`, or ""."""
         return self._gates.hold(since) if self._gates is not None else ""
 
     def begun(self) -> None:
-        """Silence the alerts of a machine at once: a step has begun."""
+        """Update the alert silences immediately, because a step has started."""
         if self._silencer is not None:
             self._silencer.wake()
 
@@ -57,9 +58,9 @@ class Watchers:
             self._gates.finish()
 
     def _worked_on(self) -> dict[str, frozenset[str]]:
-        """Return the machines of running steps, each with the names that alerts may use.
+        """Return the hosts that the running steps change, each with the names that alerts may use.
 
-        Copying binaries to a host disturbs nothing and does not count.
+        Staging binaries and images does not affect a host's services, and is excluded.
         """
         return {
             host: with_addresses(self._cluster.state, {host})

@@ -1,7 +1,6 @@
-"""Protocols for everything outside pawl, one file per outside thing.
+"""Interfaces to the systems outside pawl, one module per system.
 
-Each port has real adapters, one simulated adapter (`pawl.simulator`), and one conformance suite
-that
-all of them pass. Every call has its own deadline; passing it raises `Unreachable`, which means
-"unknown": the caller observes again before it repeats anything.
+Each port has real adapters, a simulated adapter (`pawl.simulator`), and one conformance suite that
+all of them pass. Every call has a timeout. A timeout raises `Unreachable`, which means that the
+outcome is unknown: the caller observes the cluster again before it retries.
 """

@@ -1,4 +1,4 @@
-"""Add-ons: read one, give it other images, or have the command of pawl.yaml install a release."""
+"""The port for reading and upgrading cluster add-ons."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from pawl.model.settings.add_ons import AddOnConfig
 
 class AddOns(Protocol):
     async def read(self, workload: str) -> AddOn | None:
-        """Return "NAMESPACE/KIND/NAME" as it is now; None where there is none."""
+        """Return the add-on "NAMESPACE/KIND/NAME", or None if it does not exist."""
         ...
 
     async def set_images(self, workload: str, images: Images) -> None:
-        """Give its pods these images again; all else stays. Its controller then replaces them."""
+        """Set the container images of the workload, which makes its controller replace the pods."""
         ...
 
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
-        """Run its command for this release. Raises `StepFailed` unless that ends with 0."""
+        """Run the add-on's configured install command. Raises `StepFailed` on a nonzero exit
+        code."""
         ...

@@ -1,8 +1,8 @@
-"""Where binaries come from, as the engine and the lab see it.
+"""The port that provides binaries to the engine and the lab.
 
-An artefact is all binaries of one component at one version, each verified against its SHA-256 at
-the moment it is handed out. Who served it (a local path, the cache, the official release, a build
-from Go modules) is said, but makes no difference to the caller.
+An artifact is the set of binaries of one component at one version. Each binary is verified against
+its SHA-256 checksum when it is returned. The source (a local path, the cache, the official release
+or a Go build) is recorded, but does not affect the caller.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pawl.model.version import Version
 
 
 class ArtifactFile(msgspec.Struct, frozen=True, kw_only=True):
-    """One binary. `path` lies in the cache, is named by content and must not be written to."""
+    """One binary. `path` is a content-addressed file in the cache, and must not be modified."""
 
     name: str
     path: Path
@@ -26,9 +26,10 @@ class ArtifactFile(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Artifact(msgspec.Struct, frozen=True, kw_only=True):
-    """A component at a version. A bundle such as "kubernetes" holds the files of its parts.
+    """The binaries of a component, or of all components of a bundle such as "kubernetes".
 
-    `source` is the name of the source that added it to the cache, followed by its location.
+    `source` is the name of the source that added the artifact to the cache, followed by its
+    location.
     """
 
     component: str
@@ -46,9 +47,9 @@ class Artifact(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ArtifactProgress(msgspec.Struct, frozen=True, kw_only=True):
-    """One line for a person. `eta` in seconds, where it is known.
+    """A progress message, with the estimated remaining time in seconds if it is known.
 
-    `passing` marks a line that the next one replaces (a counter), as opposed to news that stays.
+    `passing` marks a transient message, such as a counter, that the next message replaces.
     """
 
     text: str
@@ -60,11 +61,11 @@ Report = Callable[[ArtifactProgress], None]
 
 
 def silent(_: ArtifactProgress) -> None:
-    """Show no progress."""
+    """Discard a progress message."""
 
 
 class Artifacts(Protocol):
-    """The one resolver: asks its sources in order until one serves."""
+    """Resolves artifacts by trying each configured source in order."""
 
     async def fetch(
         self,
@@ -74,17 +75,20 @@ class Artifacts(Protocol):
         processor: str = "",
         progress: Report = silent,
     ) -> Artifact:
-        """Return all verified binaries of a component ("kubelet") or bundle ("kubernetes"), for
-        hosts with this processor ("amd64"); by default for one like that of this machine.
+        """Return the verified binaries of a component ("kubelet") or bundle ("kubernetes").
 
-        With `layout.kind: kubeadm` the kubelet is `kubelet`, `kubeadm` and the Debian packages
-        `kubelet.deb`, `kubeadm.deb` and `kubectl.deb`.
+        With `layout.kind: kubeadm`, the kubelet artifact consists of `kubelet`, `kubeadm` and the
+        Debian packages `kubelet.deb`, `kubeadm.deb` and `kubectl.deb`.
 
-        Raises ArtifactError with a sentence for each source if none has them. If a published
-        checksum does not match, it is raised at once, without asking the next source.
+        Args:
+            processor: The hosts' CPU architecture, such as "amd64". Defaults to this machine's.
+
+        Raises:
+            ArtifactError: No source has the artifact; the message gives the reason for each source.
+                A checksum mismatch is raised immediately, without trying the next source.
         """
         ...
 
     async def held(self, component: str) -> tuple[Version, ...]:
-        """Return the versions that are available without network or build, oldest first."""
+        """Return the versions that are available without a download or build, oldest first."""
         ...

@@ -1,7 +1,7 @@
-"""The load balancer before the API servers.
+"""The port for the load balancer in front of the API servers.
 
-How long a server takes to leave one and to come back is known before anybody asks it, by its kind
-(`model/settings/balancing.py`), so that plans can tell.
+The time that a server needs to leave and rejoin depends only on the kind of load balancer
+(`model/settings/balancing.py`), so the planner can estimate it without using this port.
 """
 
 from __future__ import annotations
@@ -15,24 +15,25 @@ class Balancer(Protocol):
     async def members(self) -> tuple[BalancerMember, ...]: ...
 
     async def given(self, name: str) -> int | None:
-        """Return how many connections the server was given so far.
+        """Return a counter of the connections that the load balancer has sent to the server.
 
-        It is for whoever waits until no new one comes. None where nobody can tell: then a drained
-        server serves for as long as it may. The number may begin anywhere, and only grows.
+        The counter starts at an arbitrary value and never decreases. A caller polls it to detect
+        that no new connections arrive. Returns None if the load balancer has no such counter, in
+        which case a drained server keeps serving for the maximum drain time.
         """
         ...
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
-        """Send no new connections to the server; existing ones stay.
+        """Stop sending new connections to the server. Existing connections stay open.
 
-        `since` as in `Hosts.stop`, for the balancer's host.
+        `since` has the same meaning as in `Hosts.stop`, and refers to the load balancer's host.
         """
         ...
 
     async def enable(self, name: str, epoch: int) -> None: ...
 
     async def add(self, name: str, address: str, epoch: int) -> None:
-        """Add a checked server, in maintenance until `enable`; survives the balancer's restart."""
+        """Add a health-checked server persistently. It stays in maintenance until `enable`."""
         ...
 
     async def remove(self, name: str, epoch: int) -> None: ...

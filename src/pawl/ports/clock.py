@@ -1,4 +1,4 @@
-"""Time, injected: the engine runs in virtual time under test."""
+"""The clock port, which lets tests run the engine in virtual time."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Protocol
 
 class Clock(Protocol):
     def now(self) -> float:
-        """Return the seconds since the epoch (UTC)."""
+        """Return the current Unix time in seconds."""
         ...
 
     async def sleep(self, seconds: float) -> None: ...

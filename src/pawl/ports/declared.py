@@ -1,4 +1,4 @@
-"""The infrastructure beside the machines, as it is declared: what a merge changes by itself."""
+"""The port for infrastructure as code, which GitOps applies after a merge."""
 
 from __future__ import annotations
 
@@ -9,29 +9,29 @@ from pawl.terraform.plan import TerraformPlan
 
 
 class Infrastructure(Protocol):
-    """A Terraform configuration as a whole."""
+    """A complete Terraform configuration."""
 
     @property
     def directory(self) -> Path:
-        """The folder of its root module."""
+        """The directory of the root module."""
         ...
 
     async def prepare(self) -> None:
-        """Fetch what it needs. Repeated, it does nothing."""
+        """Download the providers and modules. Repeated calls have no effect."""
         ...
 
     def modules(self) -> tuple[Path, ...]:
-        """Return the folders outside of its own that it reads too, once it is prepared."""
+        """Return the directories of the modules outside the root module. Call `prepare` first."""
         ...
 
     async def plan(self) -> TerraformPlan:
-        """Return what an apply would change now, and keep that for `apply`."""
+        """Create a Terraform plan, save it for `apply`, and return it."""
         ...
 
     def discard(self) -> None:
-        """Throw that plan away."""
+        """Delete the saved Terraform plan."""
         ...
 
     async def apply(self) -> None:
-        """Apply exactly the plan that was made last."""
+        """Apply the saved Terraform plan."""
         ...

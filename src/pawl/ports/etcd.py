@@ -1,4 +1,4 @@
-"""etcd, as far as pawl changes or compares something. Reading status is the observer's."""
+"""The port for etcd maintenance operations. Member status is read through the observer."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import msgspec
 
 
 class Snapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """A saved snapshot: where, its SHA-256, size in bytes, the revision it holds."""
+    """A saved etcd snapshot, with its SHA-256 checksum, its size in bytes and its revision."""
 
     path: Path
     sha256: str
@@ -41,33 +41,45 @@ class Etcd(Protocol):
         ...
 
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
-        """Ask the leader's own endpoint (a follower refuses). Raises `Temporary` if refused."""
+        """Transfer etcd leadership. The request goes to the leader, because followers reject it.
+
+        Raises `Temporary` if the transfer is rejected.
+        """
         ...
 
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:
-        """Save a snapshot from this member, mode 0600, under a new name that begins with the
-        cluster's. Raises `StepFailed` where this machine cannot keep it."""
+        """Save a snapshot from this member to a new file, with mode 0600, named after the cluster.
+
+        Raises `StepFailed` if the file cannot be stored on this machine.
+        """
         ...
 
     async def saved(self, path: Path, size: int) -> bool:
-        """Return whether a snapshot of this size still lies there."""
+        """Return whether the snapshot file still exists and has this size in bytes."""
         ...
 
     async def discard(self, path: Path, sha256: str) -> None:
-        """Delete a snapshot that pawl has made: a file whose content is another one stays."""
+        """Delete a snapshot that pawl saved, unless the file's checksum has changed."""
         ...
 
     async def hashes(
         self, of: Collection[str] = (), *, only_ready: bool = False
     ) -> tuple[Hash, ...]:
-        """Return HashKV of the reachable members on these hosts (none: on all) at one revision.
+        """Return the HashKV values of the reachable members at a common revision.
 
-        That is the last compaction's where all have its hash ready. Otherwise it is the lowest
-        current one, for which each member in turn writes nothing until it has hashed its data; with
-        `only_ready` nothing is asked then, and () comes back.
+        pawl uses the revision of the last compaction if all members have cached its hash. Otherwise
+        it uses the lowest current revision, which blocks writes on each member in turn while that
+        member hashes its data.
+
+        Args:
+            of: The hosts of the members to query. Empty means all members.
+            only_ready: Return () instead of blocking writes if the hashes are not cached.
         """
         ...
 
     async def downgrade(self, verb: str, minor: str = "") -> str:
-        """Send `validate`, `enable` or `cancel`; return the answer, or raise `StepFailed`."""
+        """Send a downgrade request (`validate`, `enable` or `cancel`) and return the response.
+
+        Raises `StepFailed` if etcd rejects the request.
+        """
         ...

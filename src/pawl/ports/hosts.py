@@ -1,12 +1,11 @@
-"""What pawl does on a host, as verbs of the field rather than shell commands.
+"""The ports for operations on hosts.
 
-`Hosts` is the same for every host; `Runtime` is how components run there, and takes their names
-("etcd", "kubelet"). Only its adapter knows what a component is to the host: a systemd unit, say.
+`Hosts` covers operations that are the same on every host. `Runtime` manages components by name
+("etcd", "kubelet"); only its adapter knows whether a component is a systemd unit or a static pod.
 
-Every verb that changes something carries the `epoch` of the pawl process: the host keeps the
-highest epoch that it has seen and refuses a lower one (`Fenced`), atomically with the change, so
-that a paused or duplicated process can do nothing more. All verbs are idempotent: repeated, they
-find their work done.
+Every operation that makes a change carries the fencing `epoch` of the pawl process. The host stores
+the highest epoch that it has seen and rejects a lower one with `Fenced`, atomically with the
+change, so a suspended or duplicate process cannot change anything. All operations are idempotent.
 """
 
 from __future__ import annotations
@@ -21,8 +20,8 @@ from pawl.model.facts.cluster import Sums
 
 
 class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
-    """A file that is to lie on a host. `path` is a verified copy here, None where the host has the
-    right one already."""
+    """A file to stage on a host. `path` is a verified local copy, or None if the host already has
+    the file."""
 
     name: str
     path: Path | None
@@ -30,7 +29,7 @@ class StagedFile(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Release(msgspec.Struct, frozen=True, kw_only=True):
-    """One version of a component as it is to lie on a host; `files` by their SHA-256."""
+    """One version of a component on a host. `files` maps each file name to its SHA-256 checksum."""
 
     component: str
     version: str
@@ -38,9 +37,11 @@ class Release(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Left(msgspec.Struct, frozen=True, kw_only=True):
-    """What a pawl process has taken out of service for a while, and nobody has put back since: a
-    component that it has stopped (`version` is what ran), or a server that it has drained in the
-    load balancer on this host. `epoch` is that process's."""
+    """A host's record of a component that a pawl process stopped or drained and did not restore.
+
+    For a stopped component, `version` is the version that was running. A drained API server is
+    recorded on the load balancer's host. `epoch` identifies the pawl process.
+    """
 
     what: Literal["stopped", "drained"]
     name: str
@@ -53,9 +54,10 @@ PlanStatus = Literal["running", "ended"]
 
 class Hosts(Protocol):
     async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
-        """Make `epoch` the host's, and return what pawl processes have left out of service there.
+        """Store `epoch` on the host, and return its records of out-of-service components.
 
-        Raises `Fenced` if the host has accepted a higher epoch."""
+        Raises `Fenced` if the host has accepted a higher epoch.
+        """
         ...
 
     async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
@@ -71,7 +73,7 @@ class Hosts(Protocol):
         ...
 
     async def uptime(self, host: str) -> float:
-        """Return the seconds since the host's boot, by its own clock. Reads only."""
+        """Return the host's uptime in seconds. Read-only."""
         ...
 
     async def component_log(self, host: str, component: str) -> str:
@@ -79,24 +81,37 @@ class Hosts(Protocol):
         ...
 
     async def installing(self, host: str) -> str:
-        """Return the name of a program that installs packages there now, so that no other one can;
-        "" for none. Reads only."""
+        """Return the name of the process that holds the package manager's lock, or "".
+        Read-only."""
         ...
 
     async def restore_snapshot(
         self, host: str, snapshot: Path, expected_revision: int, epoch: int, tools: Collection[str]
     ) -> str:
-        """Restore `snapshot` into a throw-away directory with an etcdutl of the host, count keys,
-        remove the directory. `tools`: the SHA-256 that this etcdutl may have. Returns a sentence
-        with what was found. Raises `StepFailed`."""
+        """Test a snapshot by restoring it into a temporary directory and counting its keys.
+
+        Args:
+            tools: The SHA-256 checksums that are accepted for the host's etcdutl binary.
+
+        Returns:
+            A sentence that describes the restored data.
+
+        Raises:
+            StepFailed: The snapshot could not be restored or verified.
+        """
         ...
 
 
 Delivery = Literal["files", "file", "image", "packages"]
-"""`files`: programs that pawl uploads. `file`: so too, but what runs is a plain file elsewhere, and
-lies beside them only once it was staged or replaced. `image`: the host pulls it, so `stage` needs
-the sums of the programs in it alone. `packages`: pawl uploads them, and the host installs them in
-place of the old ones, which it does not keep."""
+"""How a component is delivered to a host.
+
+- `files`: pawl uploads the binaries into a directory per version.
+- `file`: Like `files`, but the running binary is a regular file elsewhere. It is copied to the
+  version directory only when a version is staged or replaced.
+- `image`: The host pulls an image, so `stage` only needs the checksums of the binaries in it.
+- `packages`: pawl uploads packages, which replace the installed ones. The host keeps no copy of the
+  old packages.
+"""
 
 
 KubeadmPart = Literal["apply", "node", "kube-proxy", "coredns"]
@@ -104,10 +119,12 @@ KubeadmPart = Literal["apply", "node", "kube-proxy", "coredns"]
 
 class Kubeadm(Protocol):
     async def upgrade(self, host: str, part: KubeadmPart, release: Release, epoch: int) -> None:
-        """Run `kubeadm upgrade` of a release that lies on the host: it writes the cluster's
-        configuration and the host's ("apply", once in a cluster), the host's alone ("node"), or one
-        add-on. Manifests of static pods and certificates stay as they are. Raises `StepFailed` with
-        what it said last."""
+        """Run one part of `kubeadm upgrade` with a release that is staged on the host.
+
+        "apply" updates the cluster's configuration and the host's, and runs once per cluster.
+        "node" updates only the host's configuration. The other parts upgrade one add-on. Static pod
+        manifests and certificates are not changed. Raises `StepFailed` with kubeadm's last output.
+        """
         ...
 
     async def list_images(self, host: str, version: str, config: str) -> list[str]:
@@ -122,59 +139,69 @@ class Kubeadm(Protocol):
         ...
 
     async def renew(self, host: str, epoch: int) -> None:
-        """Have the kubeadm that is installed there renew every certificate that it has made for the
-        host; nothing is restarted. Raises `StepFailed` with what it said last."""
+        """Renew all kubeadm-managed certificates on the host, without restarting anything.
+
+        Raises `StepFailed` with kubeadm's last output.
+        """
         ...
 
 
 class Runtime(Protocol):
     def comes_as(self, component: str) -> Delivery:
-        """Return how a release of the component gets onto a host."""
+        """Return how a release of the component is delivered to a host."""
         ...
 
     async def stage(
         self, host: str, component: str, version: str, files: Sequence[StagedFile], epoch: int
     ) -> None:
-        """Upload beside the running version, verify each checksum on the host, then rename in. What
-        lies there already is compared, and not sent again."""
-        ...
+        """Upload a version next to the running one, verify its checksums, and move it into place.
 
-    async def sums(self, host: str, component: str, version: str) -> Sums:
-        """Return the SHA-256 of each file of a version on the host; {} if it has none.
-
-        The files are hashed now. Reads only.
+        Files that are already on the host with the right checksum are not uploaded again.
         """
         ...
 
+    async def sums(self, host: str, component: str, version: str) -> Sums:
+        """Hash the files of a version on the host. Returns {} if there are none. Read-only."""
+        ...
+
     async def has_image(self, host: str, component: str, version: str) -> bool:
-        """Return whether the host still has the image that a version was staged from, by the same
-        name. A kubelet may have removed it, or somebody pulled another. True for what comes
-        otherwise. Reads only."""
+        """Return whether the image that a version was staged from is still on the host.
+
+        The kubelet may have garbage-collected it, or the tag may now refer to another image. Always
+        true for components that are not delivered as images. Read-only.
+        """
         ...
 
     async def program(self, host: str, component: str) -> str:
-        """Return the SHA-256 of the program that runs; "" if the component does not run.
+        """Return the SHA-256 checksum of the running binary, or "" if the component is not running.
 
-        The file on disk may differ by now. Reads only.
+        The file on disk may have been replaced since the process started. Read-only.
         """
         ...
 
     async def accepts_flags(
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
-        """Ask the staged binary itself; returns its complaints, one sentence each (read only)."""
+        """Validate the flags with the staged binary, and return one message per error.
+        Read-only."""
         ...
 
     async def switch(self, host: str, release: Release, epoch: int) -> None:
-        """Compare the release's files there, and make it what a start runs, atomically.
-        `StepFailed` where a file is another or missing."""
+        """Verify the release's files on the host, and atomically select it for the next start.
+
+        Raises `StepFailed` if a file is missing or has the wrong checksum.
+        """
         ...
 
     async def set_flags(
         self, host: str, component: str, flags: Sequence[str], epoch: int, grace: int = 0
     ) -> None:
-        """Replace the flags that a start takes, atomically, and nothing beside them. `grace`: the
-        terminationGracePeriodSeconds of a static pod whose manifest has none; 0 sets none."""
+        """Atomically replace the flags for the component's next start.
+
+        Args:
+            grace: The terminationGracePeriodSeconds to add to a static pod manifest that has none.
+                0 adds nothing.
+        """
         ...
 
     async def stop(
@@ -187,20 +214,28 @@ class Runtime(Protocol):
         back_to: Release | None = None,
         since: float | None = None,
     ) -> None:
-        """Send SIGTERM and wait until it has ended. Never SIGKILL; raises `Temporary` late.
+        """Send SIGTERM and wait for the component to exit. pawl never sends SIGKILL.
 
-        `back_to` is what is to run again if this process never starts it (`revive`); None: it is
-        stopped for good. `since` is the host's `Hosts.uptime` from before the others were looked
-        at: an order that gets its turn more than `timeouts.check_ttl` later is refused
-        (`Temporary`), because by then they may be down. So no two machines' clocks are compared.
+        Args:
+            timeout: The time to wait, in seconds.
+            back_to: The release that `revive` starts if this process never restarts the component.
+                None means that the component is stopped permanently.
+            since: The host's `Hosts.uptime` from before the safety check. The host rejects the
+                command if it arrives more than `timeouts.check_ttl` later, because other members
+                may have failed since. Using the host's uptime avoids comparing two clocks.
+
+        Raises:
+            Temporary: The component did not exit in time, or the safety check has expired.
         """
         ...
 
     async def start(self, host: str, component: str, epoch: int) -> None:
-        """Start it and return when its process is there; health is for the caller to observe."""
+        """Start the component and return once its process exists. The caller checks its health."""
         ...
 
     async def revive(self, host: str, component: str, epoch: int) -> None:
-        """Start what was left stopped, with the version of `back_to` and the flags that it had
-        when it was stopped. Nothing where somebody has started it since."""
+        """Restart a component that was left stopped, with its recorded release and flags.
+
+        Does nothing if the component has been started since.
+        """
         ...

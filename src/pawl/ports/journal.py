@@ -19,31 +19,34 @@ class OwnPlans(Protocol):
 
 
 class Journal(Protocol):
-    """Synchronous on purpose: `append` returns when the event is on disk."""
+    """The journal port. It is synchronous, so that `append` returns only once the event is on
+    disk."""
 
     def append(self, event: AnyEvent) -> None: ...
 
     def events(self, run: str) -> tuple[AnyEvent, ...]: ...
 
     def since(self, mark: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
-        """Return what was written for these runs after `mark`, and the new mark.
+        """Return the events of these runs after the cursor `mark`, and the new cursor.
 
-        A run of a day writes a hundred thousand events, and asks several times a second.
+        Reads are incremental, because a run that lasts a day writes about 100,000 events and polls
+        the journal several times per second.
         """
         ...
 
     def written(self) -> int:
-        """Return a number that is another one after each event and each new plan. It may be half a
-        second old: it is for who follows many journals."""
+        """Return a number that changes with each new event or plan.
+
+        It may be up to half a second out of date, and is meant for polling many journals cheaply.
+        """
         ...
 
     def ends(self, run: str, last: int) -> tuple[AnyEvent, ...]:
-        """Return the first event of a run and its newest `last` ones, oldest first: how it
-        began and ended, without what it did for hours."""
+        """Return the first event of a run and its `last` most recent events, oldest first."""
         ...
 
     def runs(self) -> tuple[str, ...]:
-        """Return the ids of all runs, newest first."""
+        """Return the IDs of all runs, newest first."""
         ...
 
     def evidence(self, name: str) -> tuple[Evidence, ...]:
@@ -53,8 +56,15 @@ class Journal(Protocol):
     def save_plan(self, plan: Plan) -> None: ...
 
     def plan(self, digest: str, *, past: bool = False) -> Plan:
-        """Return a plan by its digest or a unique prefix of 6 digits; KeyError if there is none.
-        `past`: to tell what was run, so also one that another pawl has made and this cannot run."""
+        """Return the plan with this digest, or with this unique prefix of at least 6 digits.
+
+        Args:
+            past: Also accept a plan from another pawl version that can be displayed but not
+                executed.
+
+        Raises:
+            KeyError: There is no such plan.
+        """
         ...
 
     def plans(self) -> tuple[str, ...]:

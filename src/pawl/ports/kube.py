@@ -1,6 +1,7 @@
-"""The Kubernetes API, as far as pawl changes something in it.
+"""The port for changes through the Kubernetes API.
 
-Eviction goes by the Eviction API alone; a 429 is the budget speaking and means "wait".
+Pods are evicted through the Eviction API. A 429 response means that a PodDisruptionBudget (PDB)
+does not currently allow the eviction.
 """
 
 from __future__ import annotations
@@ -17,10 +18,12 @@ if TYPE_CHECKING:
 
 
 class Pod(msgspec.Struct, frozen=True, kw_only=True):
-    """A pod as a drain sees it. `owner` is "Kind/name" of its controller, "" for a bare pod.
+    """The fields of a pod that a drain needs.
 
-    `released` is the owner that pawl took it from so that its successor starts first, "" if it was
-    not; `template` the hash of its template, where its ReplicaSet knows it by one."""
+    `owner` is the "Kind/name" of the controller, or "" for an unmanaged pod. `released` is the
+    controller from which pawl detached the pod so that its replacement starts first, or "".
+    `template` is the pod template hash, if the ReplicaSet selects by it.
+    """
 
     namespace: str
     name: str
@@ -30,7 +33,7 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     mirror: bool = False
     ready: bool = False
     pending: bool = False
-    """Not all of its containers have been started: an image is missing, say."""
+    """Whether some containers have not started yet, for example because an image is missing."""
     terminating: bool = False
     finished: bool = False
     grace_seconds: float = 30.0
@@ -38,32 +41,34 @@ class Pod(msgspec.Struct, frozen=True, kw_only=True):
     released: str = ""
     template: str = ""
     victim: bool = False
-    """It is the one that its ReplicaSet ends first when there is one too many."""
+    """Whether pawl marked this pod to be deleted first when its ReplicaSet scales down."""
     marked_by: str = ""
-    """Whose marks these are ("pawl:<run>"), as the pod itself says."""
+    """The run that set pawl's labels ("pawl:<run>"), according to the pod's own metadata."""
     finalizers: tuple[str, ...] = ()
     tolerant: bool = False
-    """It tolerates a cordon: the scheduler may put its successor on the node that it leaves, as
-    that of many a network plugin's operator."""
+    """Whether the pod tolerates a cordon, as the operators of many network plugins do. The
+    scheduler may then place its replacement on the same node."""
     cpu: int = 0
-    """Thousandths of a core that it asks for, as the scheduler counts them."""
+    """The CPU request in millicores, as the scheduler computes it."""
     memory: int = 0
-    """Bytes that it asks for."""
+    """The memory request in bytes."""
 
     @property
     def controller(self) -> str:
-        """Return the pod's owner, even while it is released from it."""
+        """Return the pod's controller, even while the pod is detached from it."""
         return self.released or self.owner
 
     @property
     def stays_on_node(self) -> bool:
-        """Return whether the pod belongs to its node or has ended, so that no drain moves it."""
+        """Return whether a drain skips the pod: it is a static, DaemonSet or terminated pod."""
         return self.mirror or self.finished or self.owner.startswith("DaemonSet/")
 
 
 class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """How many pods a Deployment, ReplicaSet or StatefulSet has Ready, and how many it wants. One
-    that is gone wants none. `pending` names a pod of it that has no node, and why."""
+    """The ready and desired replicas of a Deployment, ReplicaSet or StatefulSet.
+
+    A deleted workload has no desired replicas. `pending` names an unscheduled pod and the reason.
+    """
 
     ready: int
     wanted: int
@@ -71,9 +76,15 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Evicted(msgspec.Struct, frozen=True, kw_only=True):
-    """`ok`: accepted, or already gone. Otherwise `why` is the API's sentence, `retry` whether
-    waiting can help (429, webhook or server error) and `budget` the PDB that said no. `busy`: the
-    server itself asks for less. `overlapping`: two budgets select the pod, which is never evicted.
+    """The result of an eviction request.
+
+    Attributes:
+        ok: The eviction was accepted, or the pod no longer exists.
+        why: The API server's error message.
+        retry: Whether a retry can succeed, as after a 429, a webhook error or a server error.
+        budget: The PDB that blocked the eviction.
+        busy: The API server is rate limiting requests.
+        overlapping: More than one PDB selects the pod, so the API never evicts it.
     """
 
     ok: bool
@@ -86,14 +97,16 @@ class Evicted(msgspec.Struct, frozen=True, kw_only=True):
 
 class Kube(Protocol):
     async def watch(self, tell: Callable[[Change], None]) -> None:
-        """Tell of every pod, node, budget and volume attachment, and of each change, until
-        cancelled. It goes on by itself after whatever interrupts it, and says so."""
+        """Report all pods, nodes, PDBs and VolumeAttachments, then every change, until canceled.
+
+        An interrupted watch is reported as well, and reconnects automatically.
+        """
         ...
 
     async def pods_on(self, node: str) -> tuple[Pod, ...]: ...
 
     async def kubeadm_config(self) -> str:
-        """Return kubeadm's configuration of the cluster, as YAML; "" where there is none."""
+        """Return kubeadm's ClusterConfiguration as YAML, or "" if the cluster has none."""
         ...
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
@@ -101,82 +114,84 @@ class Kube(Protocol):
         ...
 
     async def tell_kubeadm(self, version: str) -> None:
-        """Have kubeadm's configuration of the cluster name this release, where an older one stands
-        there."""
+        """Set `kubernetesVersion` in kubeadm-config, if the current value is older."""
         ...
 
     async def cordon(self, node: str, owner: str) -> bool:
-        """Cordon and mark whose cordon it is; False (untouched) if somebody else's stands."""
+        """Cordon the node and record the owner. Returns False if another owner has cordoned it."""
         ...
 
     async def uncordon(self, node: str, owner: str) -> None:
-        """Give back our own cordon; never touches another's."""
+        """Uncordon the node, but only if `owner` cordoned it."""
         ...
 
     async def taint(self, node: str, taint: Taint) -> None:
-        """Add the taint; one of the same key and effect that is there already stands for it."""
+        """Add the taint, unless the node already has one with the same key and effect."""
         ...
 
     async def untaint(self, node: str, taint: Taint) -> None:
-        """Take off exactly this taint: another value of its key is somebody else's."""
+        """Remove exactly this taint. A taint with the same key but another value is kept."""
         ...
 
     async def evict(self, pod: Pod) -> Evicted:
-        """Evict by UID precondition, so a new pod of the same name is never hit."""
+        """Evict the pod with a UID precondition, which protects a new pod with the same name."""
         ...
 
     async def delete(self, pod: Pod) -> None:
-        """Delete the pod (by UID) without the Eviction API.
+        """Delete the pod by UID, bypassing the Eviction API.
 
-        That API refuses a pod of two budgets whatever they allow; the caller has checked both.
+        The Eviction API always rejects a pod that two PDBs select. The caller must check both PDBs.
         """
         ...
 
     async def allowances(self, pod: Pod) -> dict[str, int]:
-        """Name -> disruptions allowed now, for each budget that selects the pod."""
+        """Return the currently allowed disruptions of each PDB that selects the pod, by PDB
+        name."""
         ...
 
     async def release(self, pod: Pod, owner: str) -> bool:
-        """Take the pod out of its ReplicaSet, which makes another at once, and mark whose release
-        it is. It goes on serving. False if the pod has gone meanwhile."""
+        """Detach the pod from its ReplicaSet, which then creates a replacement immediately.
+
+        The pod keeps serving, and is labeled with `owner`. Returns False if it no longer exists.
+        """
         ...
 
     async def take_back(self, pod: Pod) -> None:
-        """Undo a release: its ReplicaSet has it again, and ends the pod that is too many."""
+        """Return a detached pod to its ReplicaSet, which then deletes the surplus pod."""
         ...
 
     async def released(self) -> tuple[Pod, ...]:
-        """Return all released pods that still exist, on every node."""
+        """Return all existing pods that pawl has detached, on any node."""
         ...
 
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
-        """Return how many pods of "Kind/name" are Ready and wanted, counted over its own pods."""
+        """Return the ready and desired replicas of "Kind/name", counting only its own pods."""
         ...
 
     async def loads(self, namespace: str) -> dict[str, float]:
-        """Return the CPU use of each pod as a share of its limit.
+        """Return the CPU usage of each pod as a fraction of its limit.
 
-        Empty if metrics.k8s.io is not served; pods without a limit are left out.
+        Pods without a limit are omitted. The result is empty if metrics.k8s.io is not available.
         """
         ...
 
     async def delete_node(self, node: str) -> None: ...
 
     async def volumes_attached(self, node: str) -> int:
-        """Return how many VolumeAttachments still name the node."""
+        """Return the number of VolumeAttachments that still refer to the node."""
         ...
 
 
 class Holders(Protocol):
-    """The Leases kube-system/COMPONENT of controller-managers and schedulers."""
+    """The leader election Leases of kube-controller-manager and kube-scheduler in kube-system."""
 
     async def holder(self, component: str) -> str | None:
-        """Return the identity of the leader, "" if nobody leads; None if there is no Lease."""
+        """Return the leader's identity, "" if there is no leader, or None if there is no Lease."""
         ...
 
     async def free(self, component: str, holder: str) -> bool:
-        """Empty the Lease of a holder that has ended; return False if others hold it by now.
+        """Release the Lease of a leader that has exited. Returns False if the holder has changed.
 
-        The holder would do the same with client-go's ReleaseOnCancel.
+        This has the same effect as client-go's ReleaseOnCancel.
         """
         ...

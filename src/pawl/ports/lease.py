@@ -1,6 +1,6 @@
-"""The cluster's lock: Lease kube-system/pawl, as it is read and written.
+"""The port for reading and writing the cluster-wide lock, the Lease kube-system/pawl.
 
-Who may take it, and when, is decided in `pawl.engine.election`, the same for every cluster.
+`pawl.engine.election` decides when the Lease can be acquired.
 """
 
 from __future__ import annotations
@@ -14,9 +14,12 @@ LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases"
 
 
 class LeaseRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """`holder` is "" for nobody; `epoch` is leaseTransitions; `duration` is how many seconds it
-    lasts without a renewal. `version` is another one after each write, whoever writes. The times
-    in the object are left out: they are of its holder's clock."""
+    """The fields of the Lease that pawl uses.
+
+    `holder` is "" if the Lease is free, `epoch` is leaseTransitions, `duration` is in seconds, and
+    `version` changes with every write. The timestamps are omitted, because they come from the
+    holder's clock.
+    """
 
     holder: str
     epoch: int
@@ -26,11 +29,13 @@ class LeaseRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 class Lease(Protocol):
     async def read(self) -> LeaseRecord | None:
-        """Return the Lease as it is now; None if there is none."""
+        """Return the current Lease, or None if it does not exist."""
         ...
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
-        """Write `wanted` in place of `over` (None: make it); returns it with its new version.
+        """Replace `over` with `wanted`, or create the Lease if `over` is None.
 
-        Returns None when it is not `over` any more: somebody else has written or deleted it."""
+        Returns the written record, or None if the Lease was changed or deleted since `over` was
+        read.
+        """
         ...

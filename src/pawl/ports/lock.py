@@ -1,4 +1,4 @@
-"""The local lock beside the journal: one pawl at a time from one machine."""
+"""The port for the local lock, which admits one pawl process per cluster and workstation."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pawl.model.holder import process_of
 
 
 class LockNote(msgspec.Struct, frozen=True, kw_only=True):
-    """Who held the lock last: `holder` as in the Lease, with the epoch and run it had."""
+    """The identity, epoch and run of the lock's most recent holder."""
 
     holder: str = ""
     epoch: int = 0
@@ -19,39 +19,39 @@ class LockNote(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Locked(Busy):
-    """A living process has the lock; `note` is what it left there, once it has the cluster."""
+    """A running process holds the lock. `note` identifies it once it has acquired the cluster."""
 
     def __init__(self, note: LockNote) -> None:
         self.note = note
         who = f" ({process_of(note.holder)}, run {note.run})" if note.holder else ""
         super().__init__(
-            f"another pawl{who} is running for this cluster. `pawl runs` shows how it stands, and "
+            f"another pawl{who} is running for this cluster. `pawl runs` shows its status, and "
             "`pawl pause` stops it at its next safe point."
         )
 
 
 class LocalLock(Protocol):
     def acquire(self) -> LockNote:
-        """Take the lock or raise `Locked`; returns the last holder's note."""
+        """Acquire the lock and return the previous holder's record. Raises `Locked`."""
         ...
 
     def note(self, note: LockNote) -> None:
-        """Leave word of who holds the lock now."""
+        """Record the current holder of the lock."""
         ...
 
     def release(self) -> None: ...
 
     def read(self) -> LockNote:
-        """Return the note of who holds the lock, or held it last, without taking it."""
+        """Return the record of the current or last holder, without acquiring the lock."""
         ...
 
     def elsewhere(self) -> bool:
-        """Return whether a process of this fleet holds it, on whatever machine. False where
-        machines do not share their journal."""
+        """Return whether any machine of the fleet holds the lock. False without a shared
+        journal."""
         ...
 
 
 def check_free(lock: LocalLock) -> None:
-    """Raise `Locked` if another pawl process has the lock; take nothing."""
+    """Raise `Locked` if another pawl process holds the lock. The lock is not kept."""
     lock.acquire()
     lock.release()

@@ -1,8 +1,8 @@
-"""Whoever makes and removes machines: a lab, a cloud, Terraform.
+"""The port for providers that create and delete machines: the lab, a cloud or Terraform.
 
-`add` of a machine that exists with that image returns it, `remove` of one that is gone does
-nothing. A machine's data disk and address outlive it on `replace`. What a provider must do beyond
-these verbs stands in docs/extending.md; tests/conformance/test_machines.py asks it of each.
+Operations are idempotent: `add` returns a machine that already exists with that image, and `remove`
+ignores a missing machine. `replace` keeps the machine's data disk and address. docs/extending.md
+lists all requirements, and tests/conformance/test_machines.py checks them.
 """
 
 from __future__ import annotations
@@ -19,13 +19,15 @@ Checksums = Mapping[str, Sums]
 
 
 class Image(msgspec.Struct, frozen=True, kw_only=True):
-    """What a machine is made from: exact versions, and extra flags for components.
+    """The exact versions and additional flags for a new machine.
 
-    `versions`: {"kubernetes": "1.37.0", "etcd": "3.6.14"}; `flags`: {"kube-apiserver":
-    ("--emulated-version=1.36",)} as cloud-init would set them. `epoch` is that of the pawl process,
-    which the machine is born with: it refuses an older process from its first second, before its
-    maker could claim it. `replaces` identifies the machine that the new one replaces; the provider
-    stores it and returns it as `Machine.replaces`.
+    Attributes:
+        versions: For example, {"kubernetes": "1.37.0", "etcd": "3.6.14"}.
+        flags: For example, {"kube-apiserver": ("--emulated-version=1.36",)}, to be set at boot.
+        epoch: The initial fencing epoch, so that the machine rejects older pawl processes before
+            its creator has claimed it.
+        replaces: The machine that the new one replaces. The provider stores this value and returns
+            it as `Machine.replaces`.
     """
 
     versions: dict[str, str]
@@ -40,25 +42,28 @@ class Machines(Protocol):
     async def list(self) -> tuple[Machine, ...]: ...
 
     async def add(self, name: str, role: str, pool: str, image: Image) -> Machine:
-        """Make a machine; returns when its SSH server answers."""
+        """Create a machine, and return it once its SSH server responds."""
         ...
 
     async def may_replace(self, name: str, image: Image) -> None:
-        """Raise what `replace` would, as far as that can be told while the machine still serves."""
+        """Raise the errors of `replace` that can be detected while the machine is still running."""
         ...
 
     async def replace(self, name: str, image: Image) -> Machine:
-        """Delete the machine and make it again: same name, data disk and address."""
+        """Delete and recreate the machine with the same name, data disk and address."""
         ...
 
     async def remove(self, name: str) -> None: ...
 
     async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
-        """Return what the provider is told when a run ends, a sentence each: to go on with what
-        was suspended, so that nothing else ended machines, and which release its next machines get.
+        """Describe the changes that `give_back` would make, with one sentence for each.
 
-        `runs`: of Kubernetes, by machine. `over`: whether the run is, or only stops, perhaps for
-        weeks. Most providers need not be told anything.
+        These are resuming the processes that pawl suspended to prevent machine terminations, and
+        setting the release for future machines. Most providers have none.
+
+        Args:
+            runs: The Kubernetes version of each machine.
+            over: Whether the run has ended, as opposed to being paused, possibly for weeks.
         """
         ...
 

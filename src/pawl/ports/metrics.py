@@ -1,7 +1,7 @@
-"""A Prometheus-compatible server, as far as the gates read it. Nothing is ever written there.
+"""The read-only port for a Prometheus-compatible server, used by the health checks.
 
-A source that cannot be read raises `Unreachable`: it may pass, and it is never an answer. A query
-that the server refuses raises `MetricsRefused` with the server's own words: a person must fix it.
+An unavailable server raises `Unreachable`, which is transient and never counts as a result. A
+rejected query raises `MetricsRefused` with the server's message, and needs an operator to fix it.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from pawl.model.errors import PawlError
 
 
 class MetricsRefused(PawlError):
-    """The server understood the request and will not answer it: a wrong query, no permission."""
+    """The server rejected the request, for example because of an invalid query or missing
+    permission."""
 
 
 class Metrics(Protocol):

@@ -1,4 +1,4 @@
-"""Reading the whole cluster: the only way facts get into pawl."""
+"""The port for observing the cluster, which is the only source of `ClusterState`."""
 
 from __future__ import annotations
 
@@ -14,11 +14,13 @@ EVERYTHING: frozenset[Part] = frozenset({"machines", "etcd", "api", "nodes", "ba
 
 class Observer(Protocol):
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
-        """Read everything concurrently, each source with its own deadline.
+        """Read the whole cluster concurrently, with a separate timeout for each source.
 
-        With `known`, an earlier reading of this process, certificates and free disk space of the
-        hosts are taken from it: to look at them all costs ten machines a second of CPU.
-        Never raises for a source that fails: that one is named in `ClusterState.unread`.
+        A source that fails is listed in `ClusterState.unread` and does not raise.
+
+        Args:
+            known: An earlier observation whose host certificates and free disk space are reused.
+                Reading those costs about one second of CPU time per ten hosts.
         """
         ...
 
@@ -27,7 +29,7 @@ class Observer(Protocol):
     ) -> ClusterState:
         """Return `state` with `parts` and the named hosts read again.
 
-        Cheaper than `observe`: no pods, budgets, workloads or webhooks. A wait inside a step names
-        only the parts that it looks at, so that waiting costs neither the cluster nor the run.
+        This is cheaper than `observe`, because it skips pods, PDBs, workloads and webhooks. Steps
+        that poll name only the parts that they need, to limit the load on the cluster.
         """
         ...

@@ -1,4 +1,4 @@
-"""The prober of one cluster: traffic as users send it, measured by a process of its own."""
+"""The port for the prober, a separate process that sends client traffic and records the results."""
 
 from __future__ import annotations
 
@@ -10,33 +10,36 @@ from pawl.report.evidence import AnyRecord
 
 class Prober(Protocol):
     async def start(self) -> None:
-        """Start it, or adopt the one that runs; return when it measures. Raises PawlError with the
-        prober's own words when it does not come up."""
+        """Start the prober or attach to a running one, and return once it is measuring.
+
+        Raises `PawlError` with the prober's error message if it fails to start.
+        """
         ...
 
     async def stop(self) -> None:
-        """End it, and wait until it has read back what it wrote."""
+        """Stop the prober, and wait until it has verified its etcd writes."""
         ...
 
     async def keep(self) -> None:
-        """Copy what it measures to where other machines find it, until it has ended. Returns at
-        once where there is no such place, and raises nothing."""
+        """Copy the prober's records to the shared database until the prober exits.
+
+        Returns immediately if there is no shared database. Never raises.
+        """
         ...
 
     def runs(self) -> bool:
-        """Return whether one measures now, whoever has started it."""
+        """Return whether a prober is running, regardless of which process started it."""
         ...
 
     def newest(self) -> tuple[str, int] | None:
-        """Return what the newest prober writes into, and how many bytes of it there are; None where
-        none has ever run."""
+        """Return the name and size in bytes of the latest prober's output, or None if there is
+        none."""
         ...
 
     def read(self, name: str, since: int, most: int) -> bytes:
-        """Return about `most` bytes of what lies there, from byte `since` on."""
+        """Return about `most` bytes of a prober's output, starting at byte `since`."""
         ...
 
     def records(self, start: float, end: float) -> Iterable[AnyRecord]:
-        """Return the records of all probers that were alive at some time between `start` and `end`
-        (Unix time), read while they are gone through."""
+        """Stream the records of all probers that ran between `start` and `end` (Unix time)."""
         ...

@@ -1,4 +1,4 @@
-"""The git repository in which environments are declared."""
+"""The port for the Git repository that declares the environments."""
 
 from __future__ import annotations
 
@@ -16,36 +16,33 @@ class Commit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Repository(Protocol):
-    """Reads what is committed, and proposes a commit. Nothing is fetched or pushed, and the files
-    that lie there are never changed."""
+    """Reads commits and creates proposal branches, without fetching, pushing or changing the
+    working tree."""
 
     def head(self) -> Commit:
         """Return the commit that is checked out."""
         ...
 
     def text(self, path: Path, commit: str = "HEAD") -> str | None:
-        """Return a file as that commit has it; None where it has none."""
+        """Return the content of a file at a commit, or None if the file does not exist there."""
         ...
 
     def uncommitted(self, path: Path) -> tuple[str, ...]:
-        """Return the files in this folder that are not as in the commit that is checked out."""
+        """Return the files in this directory that differ from HEAD."""
         ...
 
     def on(self, branch: str) -> bool | None:
-        """Return whether what is checked out was merged into that branch; None where the branch is
-        not known here."""
+        """Return whether HEAD is merged into the branch, or None if the branch is unknown."""
         ...
 
     def newer(self, branch: str, path: Path) -> Commit | None:
-        """Return the newest commit by which that branch has another state of the path than what is
-        checked out; None where it has the same."""
+        """Return the branch's latest commit for `path` if the path differs from HEAD, else None."""
         ...
 
     def changes(self, path: Path) -> tuple[Commit, ...]:
-        """Return the commits, or merges, that have changed the file or folder, newest first."""
+        """Return the commits and merges that changed the file or directory, newest first."""
         ...
 
     def propose(self, branch: str, path: Path, text: str, message: str) -> Commit:
-        """Make a branch with one commit on top of what is checked out, in which the file holds this
-        text. Repeated, it returns that commit."""
+        """Create a branch from HEAD with one commit that writes `text` to `path`. Idempotent."""
         ...

@@ -1,4 +1,4 @@
-"""Silences of alerts, as leases: each has an end that comes by itself unless it is renewed."""
+"""The port for Alertmanager silences. Each silence expires unless pawl renews it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import msgspec
 
 
 class Matcher(msgspec.Struct, frozen=True, kw_only=True):
-    """A label and what it must be; `regex` is anchored on both sides, as Alertmanager's are."""
+    """A label matcher. As in Alertmanager, a regular expression is anchored at both ends."""
 
     name: str
     value: str
@@ -28,10 +28,12 @@ class Silence(msgspec.Struct, frozen=True, kw_only=True):
 
 class Silences(Protocol):
     async def active(self, by: str) -> tuple[Silence, ...]:
-        """Return the silences made by `by` that have not ended; may raise `Unreachable`."""
+        """Return the unexpired silences that `by` created. Raises `Unreachable`."""
         ...
 
     async def hold(self, wanted: Silence) -> Silence:
-        """Make it, or move the end of one that has this id and is still there; the answer's id may
-        be another. Raises `Unreachable`."""
+        """Create the silence, or extend the existing one with this ID.
+
+        The returned silence may have a different ID. Raises `Unreachable`.
+        """
         ...

@@ -1,7 +1,7 @@
-"""Change workloads and budgets only for as long as their pods move.
+"""The port for changes to workloads and PDBs that last only while their pods are moved.
 
-Each change and pawl's mark are one write, so that whoever resumes sees what was changed, by which
-run, and what was there before. All verbs are idempotent.
+Each change is written together with a marker that names the run and the previous value, so that a
+resumed run can revert it. All operations are idempotent.
 """
 
 from __future__ import annotations
@@ -16,8 +16,11 @@ Kind = Literal["scale", "always-allow", "restart", "victim"]
 
 
 class TemporaryChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
-    """`object` is "Kind/name"; `previous` what it said before: the replicas, the policy ("" for
-    none); `owner` whose it is ("pawl:<run>")."""
+    """An active temporary change.
+
+    `object` is "Kind/name", `previous` is the former replica count or eviction policy ("" if
+    unset), and `owner` is "pawl:<run>".
+    """
 
     what: Kind
     namespace: str
@@ -36,30 +39,29 @@ class TemporaryChanges(Protocol):
         ...
 
     async def allow_unhealthy(self, namespace: str, budget: str, owner: str) -> None:
-        """Set `unhealthyPodEvictionPolicy: AlwaysAllow` on the budget of that name."""
+        """Set `unhealthyPodEvictionPolicy: AlwaysAllow` on the named PDB."""
         ...
 
     async def restart(self, namespace: str, workload: str, owner: str) -> None:
-        """Begin the workload's own rolling update, once."""
+        """Trigger one rolling restart of the workload."""
         ...
 
     async def rolled_out(self, namespace: str, workload: str) -> str:
-        """Return why the rolling update is not complete yet; "" if it is, or nothing of that name
-        is there."""
+        """Return why the rollout is incomplete, or "" if it is complete or the workload is gone."""
         ...
 
     async def choose(self, pod: Pod, owner: str) -> None:
-        """Make the pod the first that its ReplicaSet ends when it has one too many."""
+        """Mark the pod to be deleted first when its ReplicaSet scales down."""
         ...
 
     async def active(self) -> tuple[TemporaryChange, ...]:
-        """Return every change that carries pawl's mark, of any run."""
+        """Return the temporary changes of all runs that have not been reverted."""
         ...
 
     async def revert(self, lent: TemporaryChange) -> None:
-        """Restore the old value if pawl's value is still set, and remove the mark.
+        """Restore the previous value if pawl's value is still set, and remove the marker.
 
-        Of a restart only the mark is removed: changing the template back would restart everything
-        again.
+        For a restart, only the marker is removed, because reverting the pod template would restart
+        the pods again.
         """
         ...

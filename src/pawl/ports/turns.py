@@ -1,4 +1,4 @@
-"""Whose turn it is: which process of a fleet works on what."""
+"""The port that distributes work among the worker processes of a fleet."""
 
 from __future__ import annotations
 
@@ -6,33 +6,33 @@ from typing import Protocol
 
 
 class Turns(Protocol):
-    """What is taken is held until it is given back, or until its process has ended or has not been
-    heard of for a while. It saves work; what keeps a cluster whole is its own fence."""
+    """Named claims, each held until it is released or its process exits or stops responding.
+
+    Claims only prevent duplicate work. Safety comes from each cluster's fence.
+    """
 
     def take(self, what: str) -> bool:
-        """Take this; return False while another process has it. Who has it may take it again, and
-        gives it back as often."""
+        """Claim `what`, or return False if another process holds it. Claims are reentrant."""
         ...
 
     def give_back(self, what: str) -> None: ...
 
     def taken(self, what: str) -> bool:
-        """Return whether any process had this at the last look."""
+        """Return whether any process held this claim at the last refresh."""
         ...
 
     def look(self) -> None:
-        """See who works on what now, and what was written meanwhile."""
+        """Read the current claims and the latest journal changes."""
         ...
 
     def lost(self) -> int:
-        """Return how often others may have taken what this process held, as far as it knows."""
+        """Return how many times this process is known to have lost its claims."""
         ...
 
     def settled(self) -> bool:
-        """Return whether the others have had time to come back to their work after an outage."""
+        """Return whether other workers have had time to reclaim their work after an outage."""
         ...
 
     def clock_off(self) -> str:
-        """Return why times that other machines have written cannot be put beside this one's; ""
-        where they can."""
+        """Return why this machine's clock cannot be compared with the others', or "" if it can."""
         ...

@@ -1,7 +1,7 @@
-"""What is seen while pods move: changes as they happen, never polled.
+"""The events of the Kubernetes watches that a drain uses instead of polling.
 
-A watch begins with a full list of each kind and goes on with single changes. Where it cannot go on
-from where it stopped (410 Gone), the list comes again and replaces all that was known of the kind.
+A watch starts with a full list of each kind and continues with individual changes. If it cannot
+resume (410 Gone), it sends a new list that replaces all previous objects of that kind.
 """
 
 from __future__ import annotations
@@ -16,8 +16,10 @@ What = Literal["pods", "nodes", "budgets", "volumes"]
 
 
 class WatchedNode(msgspec.Struct, frozen=True, kw_only=True):
-    """A node as far as it matters to who moves pods. `closed`: it carries pawl's taint. `cpu` (in
-    thousandths of a core), `memory` (bytes) and `pods`: what it has for pods, 0 if it does not say.
+    """The fields of a node that a drain needs.
+
+    `closed` is true if the node has pawl's taint. `cpu` (millicores), `memory` (bytes) and `pods`
+    are the allocatable resources, or 0 if the node does not report them.
     """
 
     name: str
@@ -30,7 +32,7 @@ class WatchedNode(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WatchedBudget(msgspec.Struct, frozen=True, kw_only=True):
-    """A PodDisruptionBudget's own count of what it allows at this moment."""
+    """The number of disruptions that a PodDisruptionBudget currently allows."""
 
     namespace: str
     name: str
@@ -38,7 +40,7 @@ class WatchedBudget(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WatchedVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """A VolumeAttachment that names a node."""
+    """A VolumeAttachment and its node."""
 
     name: str
     node: str
@@ -48,28 +50,28 @@ Item = Pod | WatchedNode | WatchedBudget | WatchedVolume
 
 
 class Listed(msgspec.Struct, frozen=True, kw_only=True):
-    """All of a kind as they are now; forget what was known before."""
+    """The complete list of a kind, which replaces all previously known objects of that kind."""
 
     what: What
     items: tuple[Item, ...]
 
 
 class Put(msgspec.Struct, frozen=True, kw_only=True):
-    """Made or changed."""
+    """An object was created or updated."""
 
     what: What
     item: Item
 
 
 class Gone(msgspec.Struct, frozen=True, kw_only=True):
-    """Its last state."""
+    """An object was deleted. `item` is its last known state."""
 
     what: What
     item: Item
 
 
 class WatchLost(msgspec.Struct, frozen=True, kw_only=True):
-    """Nothing is seen of the kind at the moment; the watch goes on by itself."""
+    """The watch of a kind was interrupted, and will reconnect automatically."""
 
     what: What
     why: str

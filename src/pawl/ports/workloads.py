@@ -1,4 +1,4 @@
-"""Where the facts of the workloads come from, for whoever must know who depends on whom."""
+"""The port for reading the workloads and the dependencies between them."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from pawl.workloads.facts import Workloads
 
 class WorkloadReader(Protocol):
     async def read(self) -> Workloads:
-        """Return everything as it is now, or as watches tell it while pods move; what could not be
-        read is named in it."""
+        """Return the current workloads, from the watch cache if a drain is in progress.
+
+        The result lists any sources that could not be read.
+        """
         ...
