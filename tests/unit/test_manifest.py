@@ -132,7 +132,7 @@ def test_the_image_of_another_release_keeps_registry_and_form() -> None:
     assert image_of("quay.io/coreos/etcd:v3.6.8", "3.7.0") == "quay.io/coreos/etcd:v3.7.0"
     pinned = "registry.k8s.io/kube-apiserver:v1.36.0@sha256:" + "a" * 64
     assert image_of(pinned, "1.37.0") == "registry.k8s.io/kube-apiserver:v1.37.0"
-    with pytest.raises(StepFailed, match="named by a digest"):
+    with pytest.raises(StepFailed, match="has only a digest"):
         image_of("registry.k8s.io/etcd@sha256:" + "a" * 64, "3.7.0")
 
 

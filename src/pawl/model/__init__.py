@@ -1,1 +1,1 @@
-"""Facts and vocabulary: what the cluster is, what was planned, what happened. Structs only."""
+"""The data model: cluster state, plans, events, configuration and errors. It performs no I/O."""

@@ -1,9 +1,9 @@
-"""What a person accepts: waivers of findings, each with owner and last day. Shown, never hidden.
+"""Waivers, with which an operator accepts a finding until an expiry date.
 
-A waiver takes the refusal out of a finding, not the finding out of the plan: it stays where it was,
-with its severity and the waiver's sentence, in the plan and in its digest. Findings that guard the
-run itself (a member down, a breached skew, a full disk) cannot be waived: their codes begin with
-one of `GUARDS`.
+A waived finding no longer blocks the plan, but it stays in the plan and its digest, with its
+severity and the waiver's reason. Findings that protect the run itself, such as an unhealthy etcd
+member, a version skew violation or a full disk, cannot be waived. Their codes start with one of the
+prefixes in `GUARDS`.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ WAIVABLE_GUARDS = (
     "PAWL-W110",
     "PAWL-W111",
 )
-"""The exceptions: the operator may know more about a host or binary than pawl can see, and the
-owner of a workload decides which pods and data may be lost."""
+"""Codes that can be waived despite their prefix. The operator may know more about a host or binary
+than pawl can observe, and a workload's owner decides which pods and data may be lost."""
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
 RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
 """These are accepted by an acknowledgement and by `--allow-untested`, not by waivers."""
@@ -59,8 +59,10 @@ def refusal(blocker: Finding) -> str:
 
 
 class Accepted(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, order=True):
-    """What waivers of both kinds have: those of findings by code, and of lint and scan by rule.
-    `expires` is the last day ("2027-01-31", UTC) on which one counts."""
+    """The fields shared by plan waivers (by finding code) and lint and scan waivers (by rule).
+
+    `expires` is the last UTC day on which the waiver applies, such as "2027-01-31".
+    """
 
     owner: str
     expires: str
@@ -71,13 +73,13 @@ class Accepted(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return f"waived by {self.owner} until {self.expires}: {self.reason}"
 
     def covers(self, found: Any) -> bool:
-        """Return whether it is about this finding."""
+        """Return whether this waiver matches the finding."""
         raise NotImplementedError
 
 
 class Waiver(Accepted, frozen=True, kw_only=True, order=True):
-    """`code` must match exactly; `subject` and `where` are shell patterns over the finding's
-    own."""
+    """A waiver for a plan finding. `code` must match exactly; `subject` and `where` are glob
+    patterns."""
 
     code: str
     subject: str = "*"
@@ -98,17 +100,24 @@ F = TypeVar("F", bound=msgspec.Struct)
 def entries(
     data: object, where: str, kind: type[E], named: str, wrong: Callable[[E], str]
 ) -> tuple[E, ...]:
-    """Return the waivers of one kind in a parsed document {"waivers": […]}.
+    """Return the waivers of one kind from a parsed document of the form {"waivers": [...]}.
 
-    `named`: "code" or "rule", by which an entry says of which kind it is. `wrong` says why a waiver
-    cannot be, else "". Raises ConfigError with every mistake at once.
+    Args:
+        data: The parsed document.
+        where: The name of the file, for error messages.
+        kind: The waiver class.
+        named: The key that identifies entries of this kind, "code" or "rule".
+        wrong: Returns an error message for an invalid waiver, and otherwise "".
+
+    Raises:
+        ConfigError: Lists all invalid entries.
     """
-    found = data.get("waivers") if isinstance(data, dict) else data
-    if not isinstance(found, list):
-        raise ConfigError(where, ["want a list under `waivers`; see docs/findings.md, Waivers"])
-    out: list[E] = []
+    items = data.get("waivers") if isinstance(data, dict) else data
+    if not isinstance(items, list):
+        raise ConfigError(where, ["expected a list under `waivers`; see docs/findings.md, Waivers"])
+    waivers: list[E] = []
     problems: list[str] = []
-    for number, entry in enumerate(found, 1):
+    for number, entry in enumerate(items, 1):
         if isinstance(entry, dict) and named not in entry and {"code", "rule"} & entry.keys():
             continue
         try:
@@ -116,25 +125,25 @@ def entries(
         except msgspec.ValidationError as error:
             problems.append(f"waiver {number}: {error}")
             continue
-        if why := wrong(waiver):
-            problems.append(f"waiver {number}: {why}")
+        if problem := wrong(waiver):
+            problems.append(f"waiver {number}: {problem}")
         if not waiver.owner.strip() or not waiver.reason.strip():
             problems.append(f"waiver {number}: owner and reason must not be empty")
         if not is_iso_date(waiver.expires):
             problems.append(
                 f"waiver {number}: expires must be a day such as 2027-01-31, not {waiver.expires!r}"
             )
-        out.append(waiver)
+        waivers.append(waiver)
     if problems:
         raise ConfigError(where, problems)
-    return tuple(out)
+    return tuple(waivers)
 
 
 def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]:
-    """Return the waivers of findings in a parsed document; `codes` are those that there are."""
+    """Return the finding waivers from a parsed document. `codes` are all valid finding codes."""
     known = set(codes)
 
-    def wrong(waiver: Waiver) -> str:
+    def validate(waiver: Waiver) -> str:
         if waiver.code not in known:
             return f"there is no finding {waiver.code}"
         if waiver.code == RELEASE_NOTE:
@@ -143,42 +152,45 @@ def decode(data: object, where: str, codes: Iterable[str]) -> tuple[Waiver, ...]
         if waiver.code == UNKNOWN_TARGET:
             return f"{waiver.code} cannot be waived: pass --allow-untested to `pawl plan`"
         if not is_waivable(waiver.code):
-            return f"{waiver.code} guards the run itself and cannot be waived: fix its cause"
+            return f"{waiver.code} protects the run itself and cannot be waived: fix its cause"
         return ""
 
-    return entries(data, where, Waiver, "code", wrong)
+    return entries(data, where, Waiver, "code", validate)
 
 
 def mark(
     findings: Iterable[F], waivers: Sequence[E], today: str
 ) -> tuple[tuple[F, ...], set[E], set[E], set[E]]:
-    """Mark in `waived` what is waived on `today`; return all findings, and the waivers that were
-    used, that cover something but have expired, and that cover nothing."""
-    out: list[F] = []
-    used, over, idle = set[E](), set[E](), set(waivers)
+    """Set `waived` on each finding that has a valid waiver on the date `today`.
+
+    Returns:
+        All findings, and three sets of waivers: used, expired but matching, and matching nothing.
+    """
+    marked: list[F] = []
+    used, expired, unused = set[E](), set[E](), set(waivers)
     for finding in findings:
         covering = [w for w in waivers if w.covers(finding)]
-        idle.difference_update(covering)
-        over.update(w for w in covering if w.expires < today)
+        unused.difference_update(covering)
+        expired.update(w for w in covering if w.expires < today)
         if valid := next((w for w in covering if w.expires >= today), None):
             used.add(valid)
             finding = msgspec.structs.replace(finding, waived=valid.sentence)
-        out.append(finding)
-    return tuple(out), used, over, idle
+        marked.append(finding)
+    return tuple(marked), used, expired, unused
 
 
 def apply(
     findings: Iterable[Finding], waivers: Sequence[Waiver], today: str
 ) -> tuple[tuple[Finding, ...], tuple[Waiver, ...]]:
-    """Mark the findings that are waived on `today`; return all findings and the waivers used.
+    """Apply the waivers, and return all findings and the waivers that were used.
 
-    A waiver that covers a finding but has expired, and one that covers nothing, become findings of
-    their own: a list of waivers that nobody tidies up hides the next real one.
+    Expired and unused waivers are reported as warnings, because a stale waiver can hide a new
+    problem.
     """
-    marked, used, over, idle = mark(findings, waivers, today)
+    marked, used, expired, unused = mark(findings, waivers, today)
     notes = [_note(w, EXPIRED, f"ended on {w.expires}", "Renew it, or fix the cause.")
-             for w in sorted(over)]  # fmt: skip
-    notes += [_note(w, UNUSED, "covers no finding", "Take it out.") for w in sorted(idle)]
+             for w in sorted(expired)]  # fmt: skip
+    notes += [_note(w, UNUSED, "covers no finding", "Take it out.") for w in sorted(unused)]
     return (*marked, *notes), tuple(sorted(used))
 
 
@@ -193,7 +205,7 @@ def _note(waiver: Waiver, code: str, what: str, remedy: str) -> Finding:
 
 
 def ended(waivers: Iterable[Waiver], today: str) -> tuple[str, ...]:
-    """Return a sentence for each waiver that has expired by `today`: the plan may not start."""
+    """Return an error for each waiver that has expired. Such a plan must not start."""
     return tuple(
         f"the waiver of {w.code} by {w.owner} ended on {w.expires}; make a new plan"
         for w in waivers

@@ -1,7 +1,7 @@
-"""Snapshots of etcd that pawl has made, as the journal keeps them, and which of them may go.
+"""Journal records of etcd snapshots, and their retention policy.
 
-pawl deletes only what it made: a file is its own when the evidence of a `backup-etcd` step names it
-by path and SHA-256. Whoever shares the directory (another cluster, a person) loses nothing.
+pawl deletes a snapshot only if a `backup-etcd` step recorded its path and SHA-256 checksum. Other
+files in the same directory, from an operator or another cluster, are never deleted.
 """
 
 from __future__ import annotations
@@ -15,13 +15,15 @@ from pawl.model.events import Evidence
 from pawl.model.names import OptionalVersion
 
 EVIDENCE = "backup"
-"""The name under which the journal keeps a `Backup`."""
+"""The evidence name under which the journal stores a `Backup`."""
 
 
 class Backup(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot that was proven by a restore: its file on the operator's machine, SHA-256 and size
-    in bytes, the revision it holds, and what the proof said. `step` has made it, from a member that
-    ran `etcd`."""
+    """A snapshot that was verified with a test restore.
+
+    `path` is on the workstation, `size` is in bytes, `etcd` is the version of the source member,
+    and `proof` describes the result of the test restore.
+    """
 
     step: str
     path: str
@@ -33,7 +35,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Kept(msgspec.Struct, frozen=True, kw_only=True):
-    """A backup with the run that made it, and when."""
+    """A backup with the run that created it and the Unix time of its creation."""
 
     run: str
     at: float
@@ -41,19 +43,23 @@ class Kept(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def kept(evidence: Iterable[Evidence]) -> tuple[Kept, ...]:
-    """Return the backups that the journal's evidence tells of, in its order. What cannot be read
-    there names no file, so nothing is deleted for it."""
-    found: list[Kept] = []
-    for each in evidence:
-        if each.name == EVIDENCE:
+    """Return the backups recorded in the evidence, in order.
+
+    Malformed records are skipped, so that they cannot cause a deletion.
+    """
+    records: list[Kept] = []
+    for entry in evidence:
+        if entry.name == EVIDENCE:
             with contextlib.suppress(msgspec.DecodeError):
-                backup = msgspec.json.decode(each.data, type=Backup)
-                found.append(Kept(run=each.run, at=each.at, backup=backup))
-    return tuple(found)
+                backup = msgspec.json.decode(entry.data, type=Backup)
+                records.append(Kept(run=entry.run, at=entry.at, backup=backup))
+    return tuple(records)
 
 
 def outdated(there: Sequence[Kept], keep: int, open_runs: Collection[str]) -> tuple[Kept, ...]:
-    """Return the backups that may be deleted: all but the newest `keep`, and none of a run that is
-    not over, because it may be that run's way back. `there` are those whose files exist."""
+    """Return the backups that can be deleted, given those whose files exist.
+
+    The newest `keep` are retained, as are those of unfinished runs, which a rollback may need.
+    """
     newest = sorted(there, key=lambda k: k.at, reverse=True)
     return tuple(k for k in newest[keep:] if k.run not in open_runs)

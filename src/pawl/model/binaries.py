@@ -1,8 +1,8 @@
-"""Which bytes may run: the SHA-256 of every file that a plan installs or may go back to.
+"""The SHA-256 checksums of every file that a plan installs or may roll back to.
 
-The plan holds them, so its approval covers them. A host compares them when the files are laid
-there, when `current` is pointed at them, and again when their program runs. That a directory has
-the name of a version says nothing.
+The checksums are part of the plan, so the approval covers them. They are verified on the host when
+the files are staged, when the version is selected, and when the binary runs. A directory name is
+never accepted as proof of a version.
 """
 
 from __future__ import annotations
@@ -16,33 +16,35 @@ from pawl.model.names import Name
 
 
 class Binaries(msgspec.Struct, frozen=True, kw_only=True):
-    """The files of one release of a component. Where `hosts` names some, they were found there
-    when the plan was made, and are what those hosts go back to; else they are the release as the
-    artefact source has it, and are installed."""
+    """The checksums of one release of a component.
+
+    If `hosts` is set, the files were found on those hosts at planning time and are their rollback
+    target. Otherwise, they come from the artifact source and are installed by the plan.
+    """
 
     component: Name
     version: Name
     files: dict[Name, Name]
     hosts: tuple[Name, ...] = ()
     processor: str | msgspec.UnsetType = msgspec.UNSET
-    """Where the plan's hosts have several: then these files are installed on `hosts`, which have
-    this one."""
+    """The CPU architecture, set only if the hosts have several. The plan then installs these files
+    on `hosts`."""
     verified_by: str = ""
     """How the planning machine verified a release that is installed. It is only displayed."""
 
     @property
     def released(self) -> bool:
-        """Return whether they are a release that is installed."""
+        """Return whether the plan installs these files, as opposed to finding them on hosts."""
         return not self.hosts or bool(self.processor)
 
     def is_for(self, place: Place) -> bool:
-        """Return whether they are this release as it is on that host."""
-        here = not self.hosts or place.host in self.hosts
-        return here and (self.component, self.version) == (place.component, place.version)
+        """Return whether these checksums apply to the given host, component and version."""
+        matches_host = not self.hosts or place.host in self.hosts
+        return matches_host and (self.component, self.version) == (place.component, place.version)
 
 
 class Place(msgspec.Struct, frozen=True, kw_only=True):
-    """A release of a component on one host."""
+    """One version of a component on one host."""
 
     host: str
     component: str
@@ -55,10 +57,10 @@ def installed(binaries: Iterable[Binaries], place: Place) -> Sums:
 
 
 def approved(binaries: Collection[Binaries], place: Place) -> Sums:
-    """Return the checksums of the files that may run at `place`; {} for an unknown release.
+    """Return the checksums of the files that may run at `place`, or {} for an unknown release.
 
-    A host that had no copy of an old release (a new machine, on the way back) gets what the other
-    hosts had.
+    A host that never had an old release, such as a new machine during a rollback, uses the
+    checksums from the other hosts.
     """
     rows = [b for b in binaries if (b.component, b.version) == (place.component, place.version)]
     own = next((b.files for b in rows if b.is_for(place)), None)
@@ -77,5 +79,6 @@ def checksums_for(
 
 
 def holds(found: Sums, wanted: Sums) -> bool:
-    """Return whether all wanted files were found; further files do no harm."""
+    """Return whether all expected files are present with their checksums. Extra files are
+    allowed."""
     return bool(wanted) and wanted.items() <= found.items()

@@ -1,4 +1,4 @@
-"""Days as text, "2027-01-31" (UTC): they compare as text because they are all written alike."""
+"""UTC dates in the form "2027-01-31", which can be compared as strings."""
 
 from __future__ import annotations
 

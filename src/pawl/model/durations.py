@@ -1,4 +1,4 @@
-"""How long something takes, for people: one format everywhere."""
+"""Format and parse durations."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 
 
 def duration(seconds: float) -> str:
-    """Return 0.84 as "0.8 s", 42 as "42 s", 187 as "3 min 7 s" and 7260 as "2 h 1 min"."""
+    """Format 0.84 as "0.8 s", 42 as "42 s", 187 as "3 min 7 s" and 7260 as "2 h 1 min"."""
     if seconds < 10:
         return f"{seconds:.1f} s".replace(".0 s", " s")
     hours, rest = divmod(round(seconds), 3600)
@@ -20,8 +20,7 @@ def duration(seconds: float) -> str:
 
 
 def go_seconds(text: str) -> float:
-    """Return the seconds of a Go duration as flags take it ("1m30s", "500ms"); 0.0 of anything
-    else."""
+    """Return the seconds of a Go duration such as "1m30s" or "500ms", or 0.0 if it is invalid."""
     parts = _PART.findall(text)
-    whole = "".join(number + unit for number, unit in parts) == text
-    return sum(float(number) * _SECONDS[unit] for number, unit in parts) if whole else 0.0
+    is_valid = "".join(number + unit for number, unit in parts) == text
+    return sum(float(number) * _SECONDS[unit] for number, unit in parts) if is_valid else 0.0

@@ -1,4 +1,4 @@
-"""Where a URL or an address leads, whoever wrote it."""
+"""Parse and validate host names, IP addresses and URLs from untrusted sources."""
 
 from __future__ import annotations
 
@@ -11,13 +11,15 @@ _HOST = re.compile(r"[\w:][\w.:%-]{0,252}", re.ASCII)
 
 
 def is_host(text: str) -> bool:
-    """Return whether a text has only the characters of a host name or an IP address. Such a text
-    is no flag, and no command for a shell."""
+    """Return whether the text contains only characters that are valid in a host name or IP address.
+
+    Such a text cannot be interpreted as an option or as shell syntax.
+    """
     return bool(_HOST.fullmatch(text))
 
 
 def is_ip(text: str) -> bool:
-    """Return whether this is an IP address, and no name of DNS."""
+    """Return whether the text is an IP address rather than a DNS name."""
     try:
         return bool(ip_address(text))
     except ValueError:
@@ -25,7 +27,7 @@ def is_ip(text: str) -> bool:
 
 
 def host_and_port(text: str) -> tuple[str, int]:
-    """Return host and port of a URL or an address; "" and 0 for what has none."""
+    """Return the host and port of a URL or address. A missing part is returned as "" or 0."""
     try:
         parts = urlsplit(text if "//" in text else f"//{text}")
         return parts.hostname or "", parts.port or 0
@@ -34,5 +36,5 @@ def host_and_port(text: str) -> tuple[str, int]:
 
 
 def with_port(host: str, port: int) -> str:
-    """Return "198.18.0.1:6443", with an address of IPv6 in brackets."""
+    """Return "host:port", with an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

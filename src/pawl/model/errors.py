@@ -1,19 +1,19 @@
-"""Every error that pawl raises on purpose, drawn as one tree.
+"""The exceptions that pawl raises for expected failures.
 
-    PawlError                    a sentence for a person: what, where, how to fix it
-    ├── ConfigError              pawl.yaml or a flag cannot be used (all problems at once)
-    ├── Refused                  the cluster or the plan does not allow it; carries every reason
-    │   └── Busy                 another pawl works on the cluster: try again later
-    ├── StepFailed               a step saw something that it must not pass over
-    │   ├── Temporary            the same step may be tried again after `delay` seconds
-    │   │   └── Outdated         what an order rests on was seen too long ago: look again
-    │   └── Unclassifiable       an observation that fits no known state: pause, never guess
-    ├── Fenced                   a newer pawl process owns the cluster: this one must stop at once
-    ├── JournalLost              the journal cannot be read or written: a run ends
-    ├── Unreachable              a source could not be read within its deadline
-    └── ArtifactError            an artefact is missing, or its checksum is wrong
+    PawlError                    an error with a message for the operator
+    ├── ConfigError              pawl.yaml or an option is invalid; lists all problems
+    ├── Refused                  the operation is unsafe and was not started; lists all reasons
+    │   └── Busy                 another pawl process holds the cluster; retry later
+    ├── StepFailed               a step could not complete
+    │   ├── Temporary            the step can be retried after `delay` seconds
+    │   │   └── CheckExpired     a safety check is too old; repeat it and retry
+    │   └── UnexpectedState      the cluster is in an unexpected state; pause the run
+    ├── Fenced                   another process has taken over; stop immediately
+    ├── JournalLost              the journal cannot be read or written
+    ├── Unreachable              a source did not respond in time
+    └── ArtifactError            an artifact is unavailable or has the wrong checksum
 
-Executors use only this vocabulary, so the runner needs no knowledge of any adapter.
+Adapters and executors raise only these, so the runner does not depend on any adapter's exceptions.
 """
 
 from __future__ import annotations
@@ -25,20 +25,23 @@ from pawl.model import similar_findings
 from pawl.model.text import plain
 
 PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
-"""Who asks, with a password, or the password alone, as URLs hold them."""
+"""Matches the credentials in a URL: "user:password", or the value of a password parameter."""
 
 
 class PawlError(Exception):
-    """Base of all expected errors. `str(error)` is the sentence that a person reads, with nothing
-    in it that steers a terminal, whoever has said a part of it."""
+    """The base class of all expected errors.
+
+    `str(error)` is the message for the operator. Terminal control characters are escaped, because
+    parts of it may come from untrusted sources.
+    """
 
     def __init__(self, message: object = "") -> None:
         super().__init__(plain(str(message)))
 
 
 class ConfigError(PawlError):
-    """The configuration cannot be used. `problems` holds one sentence for each mistake; a password
-    in a URL that it repeats is left out."""
+    """The configuration is invalid. `problems` has one message per error, with passwords
+    redacted."""
 
     def __init__(self, where: str, problems: Sequence[str]) -> None:
         self.where = where
@@ -47,8 +50,10 @@ class ConfigError(PawlError):
 
 
 class Refused(PawlError):
-    """Nothing was touched, because it would not be safe. `reasons` holds all of them at once; the
-    text of the error says once what holds of many objects."""
+    """An operation is unsafe, and nothing was changed.
+
+    `reasons` lists every reason. The error message groups reasons that differ only by object.
+    """
 
     def __init__(self, reasons: Sequence[str]) -> None:
         self.reasons = tuple(reasons)
@@ -58,21 +63,22 @@ class Refused(PawlError):
 
 
 class Busy(Refused):
-    """Another pawl works on this cluster: nothing is wrong, and the same may be asked again."""
+    """Another pawl process is working on this cluster. The command can be retried later."""
 
     RETRY_AFTER = 15.0
-    """Seconds, a little more than a Lease lasts: whoever has died by then is taken over."""
+    """The suggested delay in seconds. It exceeds the Lease duration, so a dead holder's Lease has
+    expired by then."""
 
     def __init__(self, why: str) -> None:
         super().__init__([f"{why} Retry after {self.RETRY_AFTER:.0f} s."])
 
 
 class StepFailed(PawlError):
-    """A step could not reach its end state; the run pauses with this sentence."""
+    """A step could not reach its end state. The run stops with this message."""
 
 
 class Temporary(StepFailed):
-    """Expected to pass by itself: try the same step again after `delay` seconds."""
+    """A transient failure. The step is retried after `delay` seconds."""
 
     def __init__(self, message: str, delay: float) -> None:
         self.delay = delay
@@ -80,17 +86,20 @@ class Temporary(StepFailed):
 
 
 class Outdated(Temporary):
-    """An order came too long after the look that it rests on, so the host has not carried it out:
-    look again, and give it anew."""
+    """A host rejected a command because its safety check was too old. Repeat the check and
+    retry."""
 
 
 class Unclassifiable(StepFailed):
-    """What was observed fits no state that pawl knows. A person must look."""
+    """The cluster is in a state that pawl does not recognize. An operator must investigate."""
 
 
 class Fenced(PawlError):
-    """Another pawl process with a higher epoch, or the lease, owns this cluster now. `host` is who
-    says so ("": the Lease), `epoch` the one that it has accepted, `file` where it keeps that."""
+    """Another pawl process holds the Lease or has a higher epoch.
+
+    `host` is the host that rejected the command ("" for the Lease), `epoch` is the epoch that it
+    has accepted, and `file` is where it stores that epoch.
+    """
 
     def __init__(self, message: str, *, host: str = "", epoch: int = 0, file: str = "") -> None:
         self.host = host
@@ -100,12 +109,12 @@ class Fenced(PawlError):
 
 
 class JournalLost(PawlError):
-    """The journal cannot be read or written. A run starts again what it has stopped, and ends."""
+    """The journal cannot be read or written. The run restarts any stopped components and ends."""
 
 
 class Unreachable(PawlError):
-    """A source did not answer within its deadline. The truth is unknown, not bad."""
+    """A source did not respond in time. Its state is unknown, which does not mean unhealthy."""
 
 
 class ArtifactError(PawlError):
-    """An artefact cannot be had, or is not what its checksum says."""
+    """An artifact is unavailable or does not match its checksum."""

@@ -1,7 +1,7 @@
-"""What the journal holds: one append-only list of events per run, as a tagged union.
+"""The events of the journal, which is an append-only list per run.
 
-The journal gives attribution, attempts and timing. It is never the truth about the cluster: a
-lost journal costs a report its history, not a cluster its safety.
+The journal records who did what and when. It is never the source of truth for the cluster's state,
+so losing it affects reports but not the safety of the cluster.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ T = TypeVar("T")
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag_field="event"):
-    """`at` is seconds since the epoch; `run` the run's id; `epoch` the fence of the pawl
-    process."""
+    """The base class of events. `at` is Unix time, `run` is the run ID, and `epoch` is the fencing
+    epoch of the writing process."""
 
     at: float
     run: str
@@ -26,21 +26,22 @@ class Event(msgspec.Struct, frozen=True, kw_only=True, tag_field="event"):
 
 class RunStarted(Event, frozen=True, kw_only=True, tag="run-started"):
     plan: str
-    """Digest of the plan."""
+    """The digest of the plan."""
     operator: str
     resumed: bool = False
     waits: bool = True
-    """Whether it waits for the next window itself; else whoever started it does so again (cron)."""
+    """Whether the process waits for the next maintenance window. If not, it exits, and its caller
+    (such as cron) starts it again."""
 
 
 class Approved(Event, frozen=True, kw_only=True, tag="approved"):
     digest: str
     name: str
-    """"plan", the name of a point of no return, or that it may run outside of its windows; or the
-    id of a run, of which it accepts what speaks against it."""
+    """The subject of the approval: "plan", the name of a point of no return, permission to run
+    outside the maintenance windows, or the ID of a run whose problems are accepted."""
     by: str
     why: str = ""
-    """The reason, where one was asked for."""
+    """The reason, for approvals that require one."""
 
 
 class StepStarted(Event, frozen=True, kw_only=True, tag="step-started"):
@@ -50,7 +51,7 @@ class StepStarted(Event, frozen=True, kw_only=True, tag="step-started"):
 
 
 class EffectIntended(Event, frozen=True, kw_only=True, tag="effect-intended"):
-    """Journalled before the effect: after a crash it may or may not have happened."""
+    """Journaled before a side effect. After a crash, the effect may or may not have happened."""
 
     step: str
     effect: str
@@ -67,7 +68,8 @@ class Waiting(Event, frozen=True, kw_only=True, tag="waiting"):
     step: str
     why: str
     trouble: bool = False
-    """Whether the cluster is not well enough: then it counts for `policy.recovery_timeout`."""
+    """Whether the wait is caused by an unhealthy cluster and counts toward
+    `policy.recovery_timeout`."""
 
 
 class StepDone(Event, frozen=True, kw_only=True, tag="step-done"):
@@ -96,12 +98,12 @@ class Aborted(Event, frozen=True, kw_only=True, tag="aborted"):
 
 class RunEnded(Event, frozen=True, kw_only=True, tag="run-ended"):
     outcome: str
-    """"done", "paused", "waiting" (for its next window), "aborted", "failed" or "interrupted"."""
+    """One of "done", "paused", "waiting" (for a window), "aborted", "failed" or "interrupted"."""
     why: str = ""
 
 
 class Quarantined(Event, frozen=True, kw_only=True, tag="quarantined"):
-    """A node that cannot be drained stays as it is, closed, and the rest goes on."""
+    """A node could not be drained. It stays cordoned at its old version, and the run continues."""
 
     step: str
     node: str
@@ -109,7 +111,7 @@ class Quarantined(Event, frozen=True, kw_only=True, tag="quarantined"):
 
 
 class Evidence(Event, frozen=True, kw_only=True, tag="evidence"):
-    """A named observation kept for the report (JSON text: before/after inventory, HashKV …)."""
+    """A named JSON value that is stored for the report, such as an inventory or HashKV results."""
 
     name: str
     data: str
@@ -142,16 +144,21 @@ class Rollback(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GatesWatched(Event, frozen=True, kw_only=True, tag="gates-watched"):
-    """From here on measurements are judged. `blocking`: they may stop the run; `why` says why they
-    may not."""
+    """The metric health checks have started.
+
+    `blocking` is true if they can stop the run. Otherwise, `why` gives the reason.
+    """
 
     blocking: bool
     why: str = ""
 
 
 class GatesJudged(Event, frozen=True, kw_only=True, tag="gates-judged"):
-    """One look. `failed` are the keys (gate/group) that fail, seen for the second time; `ends` is
-    how many ends of steps the journal held when it began: what came later it has not seen."""
+    """The result of one evaluation of the metric health checks.
+
+    `failed` has the keys ("check/group") that failed in two consecutive evaluations. `ends` is the
+    number of steps that had ended when the evaluation started; it does not cover later steps.
+    """
 
     verdict: str
     why: str
@@ -180,10 +187,10 @@ AnyEvent = (
 
 
 def kept(events: Iterable[Event], name: str, kind: type[T]) -> list[T]:
-    """Return the evidence of that name as `kind`, without what cannot be read."""
-    found = []
-    for e in events:
-        if isinstance(e, Evidence) and e.name == name:
+    """Decode the evidence with this name as `kind`, skipping malformed entries."""
+    values = []
+    for event in events:
+        if isinstance(event, Evidence) and event.name == name:
             with contextlib.suppress(msgspec.DecodeError):
-                found.append(msgspec.json.decode(e.data, type=kind))
-    return found
+                values.append(msgspec.json.decode(event.data, type=kind))
+    return values

@@ -1,7 +1,7 @@
-"""A finding: one thing that a person should know before, or that forbids, an upgrade.
+"""Findings: the problems that block an upgrade or that the operator should know about.
 
-Codes are stable (documented in docs/findings.md; a test fails for one that is not). A finding
-always carries its remedy: a refusal without a way out is half an answer.
+Finding codes are stable, and a test requires each to be documented in docs/findings.md. Every
+finding includes a remedy.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from pawl.model.text import line
 
 
 class Severity(enum.StrEnum):
-    """`blocker` refuses the plan, `warning` is shown and accepted with the plan."""
+    """A blocker prevents the plan. A warning is displayed, and is accepted by approving the
+    plan."""
 
     INFO = "info"
     WARNING = "warning"
@@ -23,23 +24,27 @@ class Severity(enum.StrEnum):
 
     @property
     def rank(self) -> int:
-        """Return the place in a list that names the worst first."""
+        """Return a sort key that puts the most severe first."""
         return ("blocker", "warning", "info").index(self)
 
     @property
     def lowered(self) -> Severity:
-        """Return what counts of it where it is waived, or the evidence is stale: one level less."""
+        """Return the next lower severity, which applies to waived findings and stale evidence."""
         return Severity.WARNING if self is Severity.BLOCKER else Severity.INFO
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
-    """`subject` names the object ("etcd member etcd-1"), `message` what is the case with the
-    observed value, `remedy` what to do about it. `minor` is the hop at which it breaks ("1.37", ""
-    where it is about now), `where` the place to look at ("cp-1:/etc/kubernetes/x.env:1").
+    """One problem found by a check.
 
-    `waived` holds the sentence of the waiver that covers it: such a finding is shown as before and
-    keeps its severity, but refuses nothing. `uid` is that of the object, where a person accepts
-    what happens to this one and no other of its name.
+    Attributes:
+        subject: The affected object, such as "etcd member etcd-1".
+        message: The problem, including the observed value.
+        remedy: How to fix it.
+        minor: The minor version at which it breaks, such as "1.37", or "" if it applies now.
+        where: Its location, such as "cp-1:/etc/kubernetes/x.env:1".
+        waived: The description of the matching waiver. A waived finding keeps its severity and is
+            still displayed, but does not block the plan.
+        uid: The object's UID, if a waiver must not extend to another object with the same name.
     """
 
     code: str
@@ -53,7 +58,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     uid: str = ""
 
     def __post_init__(self) -> None:
-        """Escape the texts, because they repeat names and words of objects."""
+        """Escape the text fields, because they contain names and text from cluster objects."""
         for name in ("subject", "message", "remedy", "where"):
             force_setattr(self, name, line(getattr(self, name)))
 
@@ -63,7 +68,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
 
     @property
     def counts(self) -> Severity:
-        """Return the severity that counts for the exit code."""
+        """Return the severity that determines the exit code."""
         return self.severity.lowered if self.waived else self.severity
 
     def sentence(self) -> str:
@@ -82,10 +87,7 @@ def finding(
     minor: str = "",
     where: str = "",
 ) -> Finding:
-    """Make a finding that refuses the plan, or only warns if `warn` is set.
-
-    `code` is written without its "PAWL-".
-    """
+    """Create a blocker, or a warning if `warn` is set. `code` omits the "PAWL-" prefix."""
     return Finding(
         code=f"PAWL-{code}",
         severity=Severity.WARNING if warn else Severity.BLOCKER,

@@ -1,4 +1,4 @@
-"""What an API server's manifest gets, so that it ends its connections in order when it stops."""
+"""The settings that pawl adds to an API server's manifest so that it shuts down gracefully."""
 
 from __future__ import annotations
 
@@ -8,8 +8,7 @@ from pawl.model.names import LongFlag
 
 
 class GracefulStop(msgspec.Struct, frozen=True, kw_only=True):
-    """`flags` that the manifest has not; `grace`: its terminationGracePeriodSeconds, 0 where it
-    stays as it is."""
+    """The flags to add, and the terminationGracePeriodSeconds to set (0 leaves it unchanged)."""
 
     flags: tuple[LongFlag, ...] = ()
     grace: int = 0

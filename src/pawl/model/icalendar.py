@@ -1,4 +1,4 @@
-"""Events as iCalendar (RFC 5545)."""
+"""Serialize events as iCalendar (RFC 5545)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from collections.abc import Iterable, Mapping
 
 
 def icalendar(program: str, events: Iterable[Mapping[str, str]]) -> str:
-    """Return a calendar with these events, each as its properties. Empty ones are left out."""
+    """Return a calendar with these events, each given as a mapping. Empty properties are
+    omitted."""
     lines = [
         "BEGIN:VCALENDAR",
         "VERSION:2.0",
@@ -14,8 +15,8 @@ def icalendar(program: str, events: Iterable[Mapping[str, str]]) -> str:
         "CALSCALE:GREGORIAN",
     ]
     for event in events:
-        told = (f"{name}:{_escaped(value)}" for name, value in event.items() if value)
-        lines += ["BEGIN:VEVENT", *told, "END:VEVENT"]
+        properties = (f"{name}:{_escaped(value)}" for name, value in event.items() if value)
+        lines += ["BEGIN:VEVENT", *properties, "END:VEVENT"]
     return "".join(f"{_folded(line)}\r\n" for line in [*lines, "END:VCALENDAR"])
 
 
@@ -26,7 +27,7 @@ def _escaped(text: str) -> str:
 
 
 def _folded(line: str) -> str:
-    """At most 75 octets a line, continued with a space; never inside a character."""
+    """Fold a line at 75 octets as RFC 5545 requires, without splitting a character."""
     out, size = "", 0
     for character in line:
         octets = len(character.encode())

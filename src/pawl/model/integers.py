@@ -1,16 +1,15 @@
-"""Whole numbers out of text that somebody else wrote."""
+"""Parse integers from untrusted text."""
 
 from __future__ import annotations
 
 _DIGITS = 18
-"""The longest that surely fits into 64 bits."""
+"""The largest number of digits that always fits in 64 bits."""
 
 
 def parse_int(text: str) -> int | None:
-    """Return the integer that `text` writes in ASCII digits, or None.
+    """Parse an ASCII integer of 1 to 18 digits with an optional minus sign, or return None.
 
-    Accepts 1 to 18 digits after an optional minus. `int` alone would accept "٣" and "1_0", and
-    `str.isdigit` accepts "²".
+    This is stricter than `int`, which accepts "٣" and "1_0", and `str.isdigit`, which accepts "²".
     """
     bare = text.removeprefix("-")
     if not (bare.isascii() and bare.isdigit() and len(bare) <= _DIGITS):

@@ -1,4 +1,4 @@
-"""What a notifier delivers."""
+"""The base class of the messages that notifiers deliver."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import msgspec
 
 
 class Notification(msgspec.Struct, frozen=True, kw_only=True):
-    """`id` is the same when a notification is tried again, so that a receiver can tell a
-    repetition. `owner`: whom it is for, `to` their addresses for e-mail."""
+    """A message for `owner`, with the email addresses in `to`.
+
+    `id` stays the same on retries, so that a receiver can detect duplicates.
+    """
 
     id: str
     kind: str
@@ -18,15 +20,15 @@ class Notification(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def route(self) -> str:
-        """Return by which way it goes, to whom."""
+        """Return the notifier's name and the recipients."""
         return " ".join((self.notifier, *self.to))
 
     @property
     def subject(self) -> str:
-        """Return what it is about, in one line."""
+        """Return a one-line summary."""
         raise NotImplementedError
 
     @property
     def text(self) -> str:
-        """Return the body in plain words."""
+        """Return the body as plain text."""
         raise NotImplementedError

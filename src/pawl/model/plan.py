@@ -1,7 +1,8 @@
-"""The plan: immutable data with a digest, reviewed by a person, run by nobody else's rules.
+"""The plan: an immutable description of an upgrade, identified by its digest.
 
-`Plan.digest` is the SHA-256 of the canonical JSON (sorted keys, no spaces) of everything in the
-plan but the digest itself. An approval names this digest, so a changed plan never runs silently.
+`Plan.digest` is the SHA-256 checksum of the plan's canonical JSON (sorted keys, no spaces),
+excluding the digest itself. An approval refers to this digest, so a modified plan cannot run
+without a new approval.
 """
 
 from __future__ import annotations
@@ -25,18 +26,18 @@ from pawl.model.settings.pace import Pace
 
 Phase = Literal["preflight", "etcd", "control-plane", "nodes", "add-ons", "landed"]
 SecondsFrom = Literal["table", "pods", "runs", "setting", "itself"]
-"""Where a predicted time comes from (`pawl.rules.predict`)."""
+"""The source of a step's time estimate (see `pawl.rules.predict`)."""
 SCHEMA = 17
 KEEP = "keep"
 """The value that replaces an etcd version to leave etcd unchanged."""
 
 
 class Exit(msgspec.Struct, frozen=True, kw_only=True):
-    """The way back that is open once this step is done: the one that `pawl rollback` takes then.
+    """The rollback that `pawl rollback` performs once a step is complete.
 
-    `name` is its kind ("old-binary", "old-nodes", "old-add-on", "downgrade", "downgrade-cancel",
-    "upgrade", "best-effort", "snapshot"; "none" where there is none), `how` a sentence. Both come
-    from `pawl.planning.ways_back`.
+    `name` is "old-binary", "old-nodes", "old-add-on", "downgrade", "downgrade-cancel", "upgrade",
+    "best-effort", "snapshot" or "none". `how` describes it in a sentence. Both come from
+    `pawl.planning.ways_back`.
     """
 
     name: str
@@ -44,10 +45,16 @@ class Exit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
-    """One guarded step. `id` is stable across re-plans of the same work ("etcd/swap/etcd-1").
+    """One step of a plan.
 
-    `seconds` is the predicted time, `disruption` a sentence on who notices, `why` why here.
-    `approval` names the extra approval that must stand before it starts ("" for none).
+    Attributes:
+        id: An ID, such as "etcd/swap/etcd-1", that stays the same when the work is planned again.
+        after: The IDs of the steps that must complete first.
+        why: The reason for the step and its position.
+        disruption: The expected user impact.
+        seconds: The estimated duration.
+        exit: The rollback that is available after the step.
+        approval: The additional approval that the step requires, or "".
     """
 
     id: str
@@ -64,7 +71,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """What was asked for: exact releases; empty where a part stays as it is."""
+    """The requested upgrade. Versions are exact releases, or "" to leave that product unchanged."""
 
     kubernetes: OptionalVersion = ""
     etcd: OptionalVersion = ""
@@ -87,7 +94,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def options(self) -> str:
-        """Return the options by which `pawl plan` is asked for it again."""
+        """Return the `pawl plan` options that request this target."""
         strategies = {
             "etcd": self.etcd_strategy,
             "control-plane": self.control_plane_strategy,
@@ -96,24 +103,31 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         etcd = self.etcd or self.requested.get("etcd", "")
         given = [("--to", self.kubernetes), ("--etcd", etcd), ("--pool", self.pool)]
         given += [("--only", part) for part in self.only]
-        given += [("--strategy", f"{p}={how}") for p, how in strategies.items() if how == "replace"]
+        given += [
+            ("--strategy", f"{p}={strategy}")
+            for p, strategy in strategies.items()
+            if strategy == "replace"
+        ]
         words = [word for option, value in given if value for word in (option, value)]
         words += ["--allow-untested"] if self.allow_untested else []
         return shlex.join([*words, *([] if self.two_step else ["--single-step"])])
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):
-    """What the plan was computed from. `fingerprint` is the SHA-256 of the plan-relevant facts."""
+    """The cluster state that a plan was computed from.
+
+    `fingerprint` is the SHA-256 checksum of the parts of that state that affect the plan.
+    """
 
     taken_at: float
     fingerprint: str
     versions: dict[str, tuple[str, ...]]
     members: dict[str, str] = {}
-    """etcd's member ids by host: they must be the same at the end, unless a member was rebuilt."""
+    """The etcd member IDs by host. They must not change, unless a member is rebuilt."""
     disks: dict[str, str] = {}
-    """`Host.etcd_data` by host: a machine that is made anew must come back with the same."""
+    """`Host.etcd_data` by host. A recreated machine must have the same data disk."""
     leaders: dict[str, str] = {}
-    """The leading host by component (`pawl.planning.as_planned`)."""
+    """The host of each component's leader (see `pawl.planning.as_planned`)."""
     cordoned: dict[str, bool] = {}
     """For every node, whether it was cordoned."""
     pool_sizes: dict[str, int] = {}
@@ -121,7 +135,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def releases(self) -> dict[str, str]:
-        """Return the releases that ran, by product as in `Target`; of several the oldest."""
+        """Return the oldest running version of each product, keyed as in `Target`."""
         named = {"kubernetes": "kube-apiserver", "etcd": "etcd"}
         return {p: self.versions[c][0] for p, c in named.items() if self.versions.get(c)}
 
@@ -134,19 +148,21 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LeftOut(msgspec.Struct, frozen=True, kw_only=True, order=True):
-    """A look that was not taken ("scan", "hosts", "changelog" …), and why."""
+    """A group of checks that was not run, such as "scan" or "changelog", and the reason."""
 
     what: str
     why: str
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """An ordered, acyclic list of steps. Steps run one at a time in list order unless `after`
-    allows more; `after` names only earlier steps.
+    """An ordered, acyclic list of steps.
 
-    What was known when it was made is part of it, and of its digest: `findings` (waived ones too),
-    the `waivers` that were used, every urgent release note on the way with its verdict and who
-    has acknowledged it, the binaries that were `asked`, and what was `left_out`.
+    Steps run one at a time in list order, unless their `after` dependencies allow concurrency.
+    `after` refers only to earlier steps.
+
+    The digest also covers the evidence at planning time: all `findings`, the `waivers` that were
+    used, every urgent release note with its verdict and acknowledgement (`notes`), the binaries
+    that validated the flags (`asked`), and the checks that were skipped (`left_out`).
     """
 
     schema: int = SCHEMA
@@ -162,24 +178,24 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     asked: tuple[str, ...] = ()
     left_out: tuple[LeftOut, ...] = ()
     temporary_changes: tuple[PlannedChange, ...] = ()
-    """All that is loosened while workloads move; nothing else is."""
+    """All temporary changes that the run may make to workloads while it moves their pods."""
     pace: Pace = Pace()
-    """How fast they may move."""
+    """The limits on how fast pods are moved."""
     binaries: tuple[Binaries, ...] = ()
-    """Every file that it installs or may go back to, by its SHA-256; none in a plan that was made
-    from a saved state, which is for a review and cannot be run."""
+    """The checksums of every file that the plan installs or may roll back to. A plan made from a
+    saved state has none, so it can be reviewed but not run."""
     restarts: dict[str, int] = {}
-    """How often each kind of static pod is restarted, on the machine where that is most."""
+    """The highest number of restarts of each static pod on any one host."""
     graceful_stops: dict[str, GracefulStop] = {}
-    """What the manifests of API servers get while they are away for a restart, by host."""
+    """The settings to add to each host's API server manifest during its restart."""
     api_away: int = 0
-    """How often nobody answers API requests for some seconds: never with several control planes."""
+    """The number of brief API outages. It is 0 if there are several control plane nodes."""
     steps: tuple[Step, ...] = ()
     digest: str = ""
 
     @property
     def releases(self) -> dict[str, str]:
-        """Return the releases to which it leads, by product."""
+        """Return the target version of each product that the plan upgrades."""
         found = {"kubernetes": self.target.kubernetes, "etcd": self.target.etcd}
         return {product: release for product, release in found.items() if release}
 
@@ -200,13 +216,13 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def after(self, step_id: str) -> Step:
-        """Return the step that stands behind this one, the first behind ""."""
+        """Return the step that follows `step_id`, or the first step if `step_id` is ""."""
         ids = ["", *(s.id for s in self.steps)]
         return self.steps[ids.index(step_id)]
 
     @property
     def goes_back(self) -> bool:
-        """Return whether the plan rolls another one back: gates and packs must not stop it."""
+        """Return whether this is a rollback plan, which health checks and packs never block."""
         return any(s.id.startswith("back/") for s in self.steps)
 
     def sealed(self) -> Plan:
@@ -232,10 +248,16 @@ def encode(plan: Plan) -> bytes:
 
 
 def decode(data: bytes, *, past: bool = False) -> Plan:
-    """Decode and verify the digest. Raises ValueError that says what is wrong and where.
+    """Decode a plan and verify its digest.
 
-    `past`: to tell what was run. Another pawl's schema is read as far as it is the same; its digest
-    covers what this one does not know."""
+    Args:
+        data: The plan as JSON.
+        past: Accept a plan with another schema version, for display only. Its digest is not
+            verified, because it may cover fields that this version does not know.
+
+    Raises:
+        ValueError: The plan is malformed, has another schema version, or was modified.
+    """
     try:
         plan = msgspec.json.decode(data, type=Plan)
     except msgspec.DecodeError as error:  # ValidationError carries the path

@@ -1,4 +1,4 @@
-"""What a plan may loosen while the pods of a workload move."""
+"""The temporary changes that a plan allows while a workload's pods are moved."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ import msgspec
 
 
 class PlannedChange(msgspec.Struct, frozen=True, kw_only=True, order=True):
-    """For the workload "shop/Deployment/web", for the time of its move, and then given back:
-    "scale" one replica more, "restart" its own rolling update, "always-allow" its budget lets pods
-    go that are not healthy."""
+    """A temporary change to a workload such as "shop/Deployment/web", reverted after its move.
+
+    "scale" adds one replica, "restart" triggers a rolling restart, and "always-allow" lets the
+    workload's PDB allow the eviction of unhealthy pods.
+    """
 
     what: Literal["scale", "restart", "always-allow"]
     workload: str

@@ -1,4 +1,4 @@
-"""Numbers and lists in sentences."""
+"""Format counts and lists for messages."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ _SINGULAR = {"are": "is", "were": "was", "have": "has"}
 
 
 def counted(number: int, noun: str, verb: str = "") -> str:
-    """Return "1 pod" or "2 pods"; with the verb "are" also "1 pod is" or "2 pods are".
+    """Return "1 pod" or "2 pods" or, with the verb "are", "1 pod is" or "2 pods are".
 
-    For nouns that take an s, and for verbs in the plural.
+    The noun must form its plural with "s", and the verb must be given in the plural.
     """
     if number == 1:
         return f"1 {noun} {_SINGULAR.get(verb, f'{verb}s')}" if verb else f"1 {noun}"
@@ -18,6 +18,6 @@ def counted(number: int, noun: str, verb: str = "") -> str:
 
 
 def some(names: Sequence[str], most: int = 3) -> str:
-    """Return "a, b, c and 2 more"."""
+    """Join the names, abbreviating a long list as "a, b, c and 2 more"."""
     more = f" and {len(names) - most} more" if len(names) > most else ""
     return ", ".join(names[:most]) + more

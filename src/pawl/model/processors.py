@@ -1,11 +1,11 @@
-"""The kinds of processors in Go's words, which releases are named after."""
+"""Convert CPU architecture names to the GOARCH values that release artifacts use."""
 
 from __future__ import annotations
 
 _IN_GO = {"x86_64": "amd64", "aarch64": "arm64"}
-"""What `uname -m` and RPM call otherwise, of those that Kubernetes is released for."""
+"""The Kubernetes architectures for which `uname -m` and RPM use a different name."""
 
 
 def in_go(machine: str) -> str:
-    """Return "amd64" for "x86_64" and the like; any other name as it is, in small letters."""
+    """Return "amd64" for "x86_64" and "arm64" for "aarch64". Other names are only lowercased."""
     return _IN_GO.get(machine.lower(), machine.lower())

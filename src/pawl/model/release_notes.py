@@ -1,4 +1,4 @@
-"""One release note that a person must know of, and its verdict for one cluster."""
+"""Release notes that matter for an upgrade, and their verdicts for a cluster."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ _MARKER = re.compile(r"^[\s*\[-]*action[ -]required[\]*:.!]*|^- ", re.I)
 
 
 class Item(msgspec.Struct, frozen=True, kw_only=True):
-    """`version` is the release whose notes hold it; `also` further releases that repeat it (a fix
-    that was picked into several patches). `section` is its heading, `prs` its pull requests."""
+    """One entry of the Kubernetes changelog.
+
+    `version` is the release that contains it, and `also` lists other releases to which it was
+    backported. `section` is its heading, and `prs` are its pull request numbers.
+    """
 
     id: str
     version: str
@@ -69,10 +72,10 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def blocks(self) -> bool:
-        """Return whether a person must deal with the note before an upgrade.
+        """Return whether the operator must acknowledge the note before the upgrade.
 
-        That is an urgent note that could apply, or a breaking change to something that this cluster
-        uses.
+        This applies to urgent notes that may affect the cluster, and to breaking changes in
+        features that the cluster uses.
         """
         if self.acknowledged or self.advisory:
             return False
@@ -82,7 +85,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Acknowledgement(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A person has dealt with an item. `at` is a day, "2026-11-24"."""
+    """A record that an operator has handled a release note. `at` is a date such as "2026-11-24"."""
 
     item: str
     by: str
@@ -91,8 +94,11 @@ class Acknowledgement(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
 
 class Checklist(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything between two versions. `unread` names changelogs that could not be had,
-    `manifests_unread` files that were given as objects in use and could not be read."""
+    """The evaluated release notes between two versions.
+
+    `unread` lists the changelogs that were unavailable, and `manifests_unread` the manifest files
+    that could not be read.
+    """
 
     schema: int = 1
     source: str
@@ -108,9 +114,9 @@ class Checklist(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def identity(prs: tuple[int, ...], text: str) -> str:
-    """Return an id that stays the same when the note is repeated with other white space.
+    """Return an ID from the first pull request number and a hash of the note's words.
 
-    It is made of the first pull request and a hash of the words.
+    The ID does not change when the note is repeated with different whitespace.
     """
     words = re.sub(r"\W+", " ", text.lower()).strip()
     digest = hashlib.sha256(words.encode()).hexdigest()[:6]

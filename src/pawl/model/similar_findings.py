@@ -1,4 +1,4 @@
-"""Say once what holds of many objects: a hundred nodes make one line, not a hundred."""
+"""Group findings that differ only by object, so that 100 nodes produce one line."""
 
 from __future__ import annotations
 
@@ -11,38 +11,39 @@ if TYPE_CHECKING:
     from pawl.model.facts.cluster import Unread
 
 NAMED = 3
-"""Names of further objects that are shown; the rest are counted."""
+"""The number of additional objects that are listed by name. The rest are only counted."""
 _FIGURE = re.compile(
     r"[+-]?(?<![\d.,])[.,]*+\d[\d.,]*(?= ?(?:(?:ms|s|min|h|days?|[kMG]i?B|pods?|entries)\b|%))"
     r"|(?<=:)\d+(?=\)?$)",
     re.MULTILINE,
 )
-"""What is measured, and the number of a line in a file."""
+"""Matches measured values and line numbers, which are ignored when texts are compared."""
 _SUBJECT = re.compile(r"(?:(.*?) )?(\S+)( \([^()]*\))?")
-"""Kind, name, and the place to look at: "kubelet on", "worker-1", " (worker-1:/x.env:2)"."""
+"""Splits a subject into kind, name and location: "kubelet on", "worker-1", "
+(worker-1:/x.env:2)"."""
 _SOURCE = re.compile(r"(?:(PAWL-\S+(?: \w+ of)?) )?(.+?)( \([^()]*\))?")
-"""The same of what was not read: its kind is the code, and the look ("scan of")."""
+"""Splits the subject of an unavailable source. Its kind is the code and the check ("scan of")."""
 
 
 def merge_unread(unread: Iterable[Unread]) -> list[tuple[str, str]]:
-    """Return (source, why) of what was not read. Sources of any kind are joined that have one
-    cause, such as an API that is down."""
+    """Return (source, reason) for unavailable sources, grouping those with the same cause."""
     return merge_similar(((u.source, u.why) for u in unread), unread=True)
 
 
 def why_unread(unread: Iterable[Unread]) -> str:
-    """Return the same as one sentence's end: "nodes and 1 more (pods): no answer; host a: …"."""
+    """Describe unavailable sources on one line: "nodes and 1 more (pods): timeout; host a: …"."""
     return "; ".join(f"{source}: {why}" for source, why in merge_unread(unread))
 
 
 def merge_similar(
     said: Iterable[tuple[str, str]], *, unread: bool = False
 ) -> list[tuple[str, str]]:
-    """Join the pairs (subject, text) that say the same of another object, and keep their order.
+    """Merge (subject, text) pairs that differ only by object, preserving their order.
 
-    A subject ends with its object's name ("node worker-1"), and perhaps a place in brackets. Texts
-    are the same when they differ in that name or in figures alone; that of the first is kept:
-    ("node worker-1 and 99 more (worker-2, worker-3, worker-4 …)", "is not Ready.").
+    A subject ends with the object's name ("node worker-1"), optionally followed by a location in
+    parentheses. Texts are merged if they differ only in that name or in measured values, and the
+    first text is kept: ("node worker-1 and 99 more (worker-2, worker-3, worker-4 …)", "is not
+    Ready.").
     """
     said = list(said)
     causes = Counter(why for _, why in said if unread or why.startswith("could not be read: "))
@@ -52,7 +53,7 @@ def merge_similar(
         found = (_SOURCE if causes[text] > 1 else _SUBJECT).fullmatch(subject)
         kind, name, place = found.groups("") if found else ("", "", subject)
         same = _FIGURE.sub("#", _without(name, f"{place}\n{text}"))
-        seen[subject, same] += 1  # of one object nothing is joined
+        seen[subject, same] += 1  # Findings about the same object are never merged.
         groups.setdefault((kind, same, seen[subject, same]), []).append((name, place, text))
     joined = []
     for (kind, *_), members in groups.items():
@@ -72,7 +73,7 @@ def _without(name: str, text: str) -> str:
 
 
 def reasons(said: Iterable[str]) -> list[str]:
-    """Return the reasons of a refusal, with findings that say the same of many objects as one."""
+    """Return the reasons of a refusal, with findings that differ only by object merged."""
     pairs = []
     for reason in said:
         subject, _, text = reason.partition(": ")

@@ -1,8 +1,8 @@
-"""Text that came from outside, written so that whatever shows it shows it, and obeys nothing.
+"""Escape untrusted text for terminals, Markdown and HTML.
 
-A pod's name, a webhook's denial, a host's standard error may hold escape sequences (clear the
-screen, set the title, fill the clipboard), letters that turn the reading order around, or the
-markup of the page that they end up in.
+A pod name, a webhook's message or a host's error output may contain terminal escape sequences (to
+clear the screen, set the title or write to the clipboard), characters that reverse the text
+direction, or markup.
 """
 
 from __future__ import annotations
@@ -12,10 +12,12 @@ import re
 _UNSEEN = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f"  # C0 but tab and newline, DEL, C1
     "\u061c\u200e\u200f\u2028-\u202e\u2066-\u206f"  # line separators, reading order (UAX #9)
-    "\u200b\u2060-\u2065\ufeff\ufff9-\ufffb\ud800-\udfff\U000e0000-\U000e007f]"  # nothing to see
+    # Invisible characters.
+    "\u200b\u2060-\u2065\ufeff\ufff9-\ufffb\ud800-\udfff\U000e0000-\U000e007f]"
 )
 _BREAKS = re.compile(r"(?<!\s)\s*[\n\t]\s*")
-"""Looked for once in each stretch of white space: a tenant's may be a megabyte long."""
+"""The lookbehind keeps matching linear, because untrusted text may have a megabyte of
+whitespace."""
 _MARKDOWN = re.compile(
     r"([\\`*\[\]<>|~]|(?<![0-9A-Za-z])_|_(?![0-9A-Za-z])|^[#+=-]|&(?=[#0-9A-Za-z]))"
 )
@@ -31,7 +33,7 @@ def plain(text: str) -> str:
 
 def _escaped(found: re.Match[str]) -> str:
     units = found[0].encode("utf-16-be", "surrogatepass").hex()
-    return "".join(f"\\u{units[at : at + 4]}" for at in range(0, len(units), 4))
+    return "".join(f"\\u{units[offset : offset + 4]}" for offset in range(0, len(units), 4))
 
 
 def line(text: str) -> str:
@@ -40,8 +42,7 @@ def line(text: str) -> str:
 
 
 def markdown(text: str) -> str:
-    """Return one line of Markdown that shows the text as it is: no image, HTML, or link under
-    another name, and nobody whom a forge would notify."""
+    """Escape text as one line of Markdown, so that it creates no link, image, HTML or @-mention."""
     return _MENTION.sub("@&#8203;", _MARKDOWN.sub(r"\\\1", line(text)))
 
 
@@ -52,6 +53,6 @@ def code(text: str) -> str:
 
 def html(text: str) -> str:
     """Return the text escaped for HTML and SVG, between tags and in quoted attributes."""
-    from html import escape  # its table of entities is loaded where a page is made, not before
+    from html import escape  # Imported lazily, because its entity table slows down startup.
 
     return escape(plain(text))

@@ -1,8 +1,8 @@
-"""Versions and minors as values with a total order.
+"""Versions and minor versions as comparable values.
 
-Kubernetes, etcd and containerd all follow semantic versioning 2.0; pawl compares releases by
-(major, minor, patch, pre-release) and ignores build metadata, as https://semver.org item 10 says.
-A `Minor` is what the skew policy and etcd's hop rule talk about: 1.36, 3.5.
+Kubernetes, etcd and containerd follow Semantic Versioning 2.0. pawl compares releases by major,
+minor, patch and pre-release, and ignores build metadata (https://semver.org, item 10). `Minor`
+represents a minor version such as 1.36 or 3.5, which the version skew rules use.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Minor:
     @classmethod
     @functools.lru_cache(maxsize=1024)
     def parse(cls, text: str) -> Minor:
-        """Read "1.36", "v1.36" or the minor of "1.36.4". Raises ValueError with the text."""
+        """Parse "1.36" or "v1.36", or take the minor version of "1.36.4". Raises `ValueError`."""
         if m := _MINOR.fullmatch(text.strip()):
             return cls(int(m[1]), int(m[2]))
         return Version.parse(text).minor_line
@@ -40,7 +40,7 @@ class Minor:
         return Minor(self.major, self.minor + minors)
 
     def __sub__(self, other: Minor) -> int:
-        """Return how many minors apart the two are; ValueError across majors."""
+        """Return the difference in minor versions. Raises `ValueError` if the majors differ."""
         if self.major != other.major:
             raise ValueError(f"{self} and {other} are of different majors")
         return self.minor - other.minor
@@ -65,7 +65,7 @@ class Version:
     @classmethod
     @functools.lru_cache(maxsize=1024)
     def parse(cls, text: str) -> Version:
-        """Read "1.36.0" or "v1.36.0-rc.1+k3s1". Raises ValueError with the text."""
+        """Parse a version such as "1.36.0" or "v1.36.0-rc.1+k3s1". Raises `ValueError`."""
         if not (m := _VERSION.fullmatch(text.strip())):
             raise ValueError(f"{text!r} is not a version such as 1.37.0")
         return cls(int(m[1]), int(m[2]), int(m[3]), m[4] or "")
@@ -89,9 +89,9 @@ class Version:
 
 
 def reported(text: str) -> str | None:
-    """Return the release in a program's own version text, without the "v"; None if none.
+    """Return the version that a component reports, without the "v", or None if it is invalid.
 
-    Text after it that is no part of a semantic version is cut off: a virtual node's kubelet may
+    A suffix that is not valid in a semantic version is removed. For example, a virtual kubelet may
     report "v1.19.10-vk-N/A" (virtual-kubelet, cmd/virtual-kubelet/main.go).
     """
     if _VERSION.fullmatch(text):
@@ -102,7 +102,7 @@ def reported(text: str) -> str | None:
 
 @functools.lru_cache(maxsize=1024)
 def minor_of(version: str) -> Minor | None:
-    """Return the minor of a reported version, or None for text that is no version."""
+    """Return the minor version of a reported version, or None if the text is not a version."""
     try:
         return Minor.parse(version)
     except ValueError:
@@ -110,20 +110,25 @@ def minor_of(version: str) -> Minor | None:
 
 
 def stays_ahead(version: Version, target: Version, every: Iterable[Version]) -> bool:
-    """Return whether a kubelet that is newer than `target` is left so: by a patch release, while
-    some of `every` one are older. Then the way is up, and nodes were made from a newer image."""
+    """Return whether a kubelet with a newer patch release than `target` should be left unchanged.
+
+    This is the case if other kubelets are older than `target`: the plan is then an upgrade, and
+    this node was created from a newer image.
+    """
     newer = version > target and version.minor_line == target.minor_line
     return newer and any(other < target for other in every)
 
 
 def arrived(version: str | None, source: str, target: str) -> bool | None:
-    """Return whether a component that goes from `source` to `target` is there, or further that way;
-    None where its version is not known."""
+    """Return whether `version` has reached or passed `target`, coming from `source`.
+
+    Returns None if the version is unknown or invalid.
+    """
     if version is None:
         return None
     try:
-        now, end = Version.parse(version), Version.parse(target)
+        current, end = Version.parse(version), Version.parse(target)
         begin = Version.parse(source) if source else end
     except ValueError:
         return None
-    return now >= end if begin <= end else now <= end
+    return current >= end if begin <= end else current <= end

@@ -1,9 +1,10 @@
-"""Every kind of step, as one tagged union of plain data.
+"""All kinds of step, as one tagged union of plain data.
 
-In a plan a step holds no code, credentials or callbacks: only names and versions. What its kind
-says of itself (`action.Action`) stands beside them. An unknown tag is refused with its path.
+An action contains only names and versions, never code, credentials or callbacks. Its class
+describes the action's effect on the cluster state (see `action.Action`). Decoding fails on an
+unknown tag, and the error gives its path.
 
-Versions are exact releases ("1.37.0"); minors are written "1.36".
+Versions are exact releases ("1.37.0"), and minor versions are written as "1.36".
 """
 
 from __future__ import annotations
@@ -64,4 +65,4 @@ AnyAction = (
 )
 
 KINDS: dict[str, type[Action]] = {str(k.__struct_config__.tag): k for k in get_args(AnyAction)}
-"""Every kind by its tag in JSON."""
+"""The action classes by their JSON tag."""

@@ -1,10 +1,10 @@
-"""What every kind of step says of itself, with the answers of a step that changes nothing.
+"""The base classes of actions, which describe what a step does to the cluster state.
 
-`reached` is the one predicate that the planner (to leave out what is done), the decision (to go on)
-and the executors (to verify) share. It is monotone over a plan: a step that is finished later never
-makes an earlier one unreached. So an upgrade to 1.37.0 stays reached at 1.38.0.
+`reached` is the single definition of "this step is complete". The planner uses it to omit steps,
+`decide` to advance, and executors to verify their work. It is monotonic within a plan: a later step
+never makes an earlier one incomplete, so an upgrade to 1.37.0 is still complete at 1.38.0.
 
-`during` and `after` are a model, not the truth: after every real step the cluster is read again.
+`during` and `after` only predict the state. pawl observes the cluster again after every real step.
 """
 
 from __future__ import annotations
@@ -21,99 +21,106 @@ from pawl.model.version import Minor, Version, arrived
 
 
 class Action(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, tag_field="do"):
-    """Base of all kinds; `do` is the tag in JSON."""
+    """The base class of all actions. Its defaults describe a step that changes nothing.
+
+    The JSON field `do` holds the tag.
+    """
 
     SECONDS: ClassVar[float]
-    """How long it takes: a median measured in the lab (3 + 3 + 3 machines on two cores) or, where
-    it mostly waits, what it waits for."""
+    """The expected duration: the median measured in the lab (nine machines on two cores) or, for a
+    step that mostly waits, the length of that wait."""
     BESIDE_PODS: ClassVar[float] = 0.0
-    """Seconds that it takes beside the time until the last pod has left the node."""
+    """The expected duration in seconds, excluding the time to drain the node's pods."""
     LASTS: ClassVar[bool] = False
-    """Whether its end state must still be there when the plan has landed."""
+    """Whether the step's end state must still hold when the whole plan is complete."""
     ALWAYS: ClassVar[bool] = False
-    """Whether it may begin whatever is unwell, as it takes nothing out of service."""
+    """Whether the step takes nothing out of service, and can start while the cluster is
+    unhealthy."""
     ON_CONTROL_PLANE: ClassVar[bool] = False
-    """Whether it takes an etcd member or a control-plane machine out: one machine at a time."""
+    """Whether the step disrupts an etcd member or control plane node. Such steps never overlap."""
     REMOVES_MACHINE: ClassVar[bool] = False
     """Whether it removes a machine from its pool; the final step then checks the pool sizes."""
 
     @property
     def kind(self) -> str:
-        """Its tag in JSON."""
+        """The JSON tag of the action."""
         return str(self.__struct_config__.tag)
 
     @property
     def timed_as(self) -> str:
-        """The name of the steps that take about as long, and so teach its prediction."""
+        """The key under which the durations of similar steps are grouped for time estimates."""
         return self.kind
 
     @property
     def host(self) -> str:
-        """Return the host that the step works on, "" for none."""
+        """Return the host that the step changes, or ""."""
         return ""
 
     @property
     def node(self) -> str:
-        """Return the node that the step drains, "" for none."""
+        """Return the node that the step drains, or ""."""
         return ""
 
     @property
     def source(self) -> str:
-        """Return the version that ran before; "" if the step changes none or it is unknown."""
+        """Return the version before the step, or "" if it is unknown or the step changes none."""
         return ""
 
     @property
     def fixed_seconds(self) -> float | None:
-        """Return how long it lets time pass; None if it works, and takes what its work takes."""
+        """Return the duration of a step that waits for a fixed time, or None for other steps."""
         return None
 
     @property
     def place(self) -> str:
-        """Return the machine or node that may stop answering during the step, "" for none."""
+        """Return the host or node that may become unavailable during the step, or ""."""
         return self.host or self.node
 
     @property
     def touches(self) -> tuple[str, ...]:
-        """Return the machines to read again around the step; alerts about them are expected."""
+        """Return the hosts to refresh before and after the step. Alerts about them are expected."""
         return (self.place,) if self.place else ()
 
     def reached(self, state: ClusterState) -> bool | None:
-        """Return whether its end state stands; None where the cluster cannot tell (not read, or
-        known to the journal alone): then it is done once more after it was cut off."""
+        """Return whether the step's end state holds.
+
+        Returns None if the cluster state does not show this, because a source was unavailable or
+        only the journal records the step. Such a step is repeated after an interruption.
+        """
         return None
 
     def during(self, state: ClusterState) -> ClusterState:
-        """Return the facts at its worst moment, when whatever it stops is stopped."""
+        """Predict the state at the step's most disruptive point, when its components are
+        stopped."""
         return state
 
     def after(self, state: ClusterState) -> ClusterState:
-        """Return the facts once it is done."""
+        """Predict the state after the step."""
         return state
 
     def installs(self, state: ClusterState) -> tuple[Place, ...]:
-        """Return the releases that run once it is done, where it changes them."""
+        """Return the releases that the step installs."""
         return ()
 
     def leaves_balancer(self, state: ClusterState) -> bool:
-        """Return whether an API server leaves the load balancer for it."""
+        """Return whether the step takes an API server out of the load balancer."""
         return False
 
     def enters_balancer(self, state: ClusterState) -> bool:
-        """Return whether an API server is in the load balancer again when it is done, or anew."""
+        """Return whether the step adds or returns an API server to the load balancer."""
         return self.leaves_balancer(state)
 
     def rolls(self, state: ClusterState) -> float:
-        """Return the seconds for which it waits for the cluster's own: rolling updates, or a
-        kubelet that starts a static pod."""
+        """Return the estimated seconds of waiting for a rolling update or a static pod to start."""
         return 0.0
 
     def half_done(self, state: ClusterState) -> bool:
-        """Return whether it has stopped something and not brought it back up."""
+        """Return whether the step has stopped a component and not yet restarted it."""
         return False
 
 
 class AddMachine(Action, frozen=True, kw_only=True):
-    """A new machine from the new image, which takes the place of `replaces`; that runs `source`."""
+    """Create a machine at version `target` to replace `replaces`, which runs `source`."""
 
     machine: Name
     pool: Name
@@ -137,17 +144,17 @@ class AddMachine(Action, frozen=True, kw_only=True):
         return self.made(state, ready=True)
 
     def made(self, state: ClusterState, *, ready: bool) -> ClusterState:
-        """Return the facts with the new machine, ready or still booting."""
+        """Return the state with the new machine added, either ready or still booting."""
         raise NotImplementedError
 
 
 class Swap(Action, frozen=True, kw_only=True):
-    """Base of the kinds that change the version of one `component` on one host."""
+    """The base class of actions that change the version of one component on one host."""
 
     LASTS = True
     STATIC_POD: ClassVar[float] = 10.0
-    """Seconds that it takes longer by a kubelet. Measured with three control planes on two cores:
-    23 to 26 s for an etcd member, 21 to 24 s for an API server."""
+    """The additional duration if the component is a static pod. Measured with three control planes
+    on two cores: 23 to 26 s in total for an etcd member, and 21 to 24 s for an API server."""
 
     @property
     def component(self) -> str:
@@ -159,15 +166,15 @@ class Swap(Action, frozen=True, kw_only=True):
 
     @property
     def emulate(self) -> str:
-        """Return the minor that the component is to emulate, "" for its own."""
+        """Return the minor version that the component should emulate, or "" for none."""
         return ""
 
     def runs(self, state: ClusterState) -> str | None:
-        """Return the version that runs now; None where it does not answer."""
+        """Return the version that is running, or None if the component does not respond."""
         raise NotImplementedError
 
     def on(self, state: ClusterState) -> str:
-        """Return the name of the host."""
+        """Return the name of the host that runs the component."""
         return self.host
 
     def rolls(self, state: ClusterState) -> float:
@@ -175,14 +182,18 @@ class Swap(Action, frozen=True, kw_only=True):
         return self.STATIC_POD if pod else 0.0
 
     def there(self, state: ClusterState) -> bool | None:
-        """Return whether the version that runs is the target, or further that way."""
+        """Return whether the running version has reached or passed the target."""
         return arrived(self.runs(state), self.source, self.target)
 
     def speaks(self, minor: Minor | None) -> bool:
-        """Return whether a component that acts as `minor` acts as planned. On the way up it may
-        have gone on since; on the way down its version tells."""
-        down = bool(self.source) and Version.parse(self.source) > Version.parse(self.target)
-        return down or (minor is not None and minor >= Minor.parse(self.emulate or self.target))
+        """Return whether the effective minor version `minor` is the planned one or later.
+
+        For a rollback this is always true, because the binary version decides.
+        """
+        is_downgrade = bool(self.source) and Version.parse(self.source) > Version.parse(self.target)
+        return is_downgrade or (
+            minor is not None and minor >= Minor.parse(self.emulate or self.target)
+        )
 
     def installs(self, state: ClusterState) -> tuple[Place, ...]:
         return places(self.on(state), self.target, self.component)
@@ -204,5 +215,5 @@ def every(*answers: bool | None) -> bool | None:
 
 
 def unread(state: ClusterState, *sources: str) -> bool:
-    """Return whether one of these lists could not be read: then what is not in it may be there."""
+    """Return whether any of these sources could not be read, so that absence proves nothing."""
     return any(u.source in sources for u in state.unread)

@@ -1,4 +1,4 @@
-"""Add-ons of the whole cluster: kubeadm's kube-proxy and CoreDNS, and those of pawl.yaml."""
+"""Actions that upgrade add-ons: kubeadm's kube-proxy and CoreDNS, and those in pawl.yaml."""
 
 from __future__ import annotations
 
@@ -13,19 +13,20 @@ from pawl.model.names import Name, VersionText, WorkloadName
 from pawl.model.version import Version
 
 EACH_NODE = 12.0
-"""Seconds for a DaemonSet's pod: kube-proxy's minReadySeconds (guard.sh, kubeadm), and its
-start."""
+"""The time to replace one pod: kube-proxy's minReadySeconds (see guard.sh) plus its startup."""
 
 
 def _rolls(workload: str, state: ClusterState) -> float:
-    """Return the seconds of a rolling update; a DaemonSet's takes one node after the other."""
+    """Estimate the seconds of a rolling update. A DaemonSet is updated one node at a time."""
     return EACH_NODE * (len(state.nodes) if workload.split("/")[1] == "DaemonSet" else 1)
 
 
 class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
-    """Have kubeadm of `target`, on one control plane, write kube-proxy and CoreDNS of that release.
-    Their own controllers then replace the pods, and that is waited for. `old`: the workloads that
-    it writes, each with the images that it has until then."""
+    """Upgrade kube-proxy and CoreDNS with the target's kubeadm, and wait for their rollouts.
+
+    kubeadm runs on the control plane `host`. `old` maps each workload that it updates to the
+    workload's previous images.
+    """
 
     SECONDS = 3.0
 
@@ -35,32 +36,35 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
 
     @property
     def touches(self) -> tuple[str, ...]:
-        """Return (): it mostly waits for the cluster, and binaries may be laid meanwhile."""
+        """Return no hosts. The step mostly waits, so binaries can be staged at the same time."""
         return ()
 
     def after(self, state: ClusterState) -> ClusterState:
-        """Return the facts with kube-proxy at `target`, and CoreDNS without images: kubeadm alone
-        knows its release."""
+        """Predict kube-proxy at `target`. CoreDNS gets no images, because kubeadm picks its
+        version."""
         for workload, old in self.old.items():
             new = add_ons.at_release(old, self.target) if workload == add_ons.KUBE_PROXY else ()
             state = add_ons.replaced(state, AddOn(workload=workload, images=new))
         return state
 
     def changed(self, state: ClusterState) -> dict[str, Images]:
-        """Return those of `old` that have other images now."""
-        now = {a.workload: a.images for a in state.add_ons}
-        return {w: was for w, was in self.old.items() if now.get(w, was) != was}
+        """Return the entries of `old` whose workloads now have different images."""
+        current = {a.workload: a.images for a in state.add_ons}
+        return {
+            w: previous for w, previous in self.old.items() if current.get(w, previous) != previous
+        }
 
     def rolls(self, state: ClusterState) -> float:
-        """Return how long kube-proxy's pods take: of all control planes at once, then of one node
-        after the other."""
+        """Estimate kube-proxy's rollout: all control planes at once, then one worker at a time."""
         others = len(add_ons.workers(state))
         return EACH_NODE * (1 + (others if add_ons.KUBE_PROXY in self.old else 0))
 
 
 class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images"):
-    """Give an add-on of kubeadm the images that it had, and wait for its rolling update. The old
-    kubeadm cannot do that: it refuses a cluster that is newer than itself."""
+    """Restore the previous images of a kubeadm add-on, and wait for its rollout.
+
+    The old kubeadm cannot do this, because it rejects a cluster that is newer than itself.
+    """
 
     SECONDS = 1.0
     LASTS = True
@@ -80,8 +84,10 @@ class SetAddOnImages(Action, frozen=True, kw_only=True, tag="set-add-on-images")
 
 
 class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
-    """Run the command of pawl.yaml that takes an add-on from the release `old` to `new`, and wait
-    for its rolling update. `install` is that command as it was approved, with `{version}`."""
+    """Run an add-on's install command to change it from `old` to `new`, and wait for its rollout.
+
+    `install` is the approved command from pawl.yaml, with the placeholder `{version}`.
+    """
 
     SECONDS = 10.0
     LASTS = True
@@ -97,10 +103,12 @@ class InstallAddOn(Action, frozen=True, kw_only=True, tag="install-add-on"):
         return Version.parse(self.new) < Version.parse(self.old)
 
     def reached(self, state: ClusterState) -> bool | None:
-        """Return False while another release runs, else None: whether the command has written its
-        other objects too, the journal alone knows."""
-        runs = add_ons.release_of(state.add_on(self.workload))
-        return False if runs and runs != self.new else None
+        """Return False if another version is running, and otherwise None.
+
+        Only the journal shows whether the command has also updated the add-on's other objects.
+        """
+        running = add_ons.release_of(state.add_on(self.workload))
+        return False if running and running != self.new else None
 
     def after(self, state: ClusterState) -> ClusterState:
         found = state.add_on(self.workload)

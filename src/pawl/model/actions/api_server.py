@@ -1,4 +1,4 @@
-"""Another binary, or another emulated version, for one API server."""
+"""Actions that change the binary or the emulated version of one API server."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from pawl.model.version import Minor
 
 
 class RollApiServer(Swap, frozen=True, kw_only=True):
-    """Base of the two."""
+    """The base class of actions that restart an API server."""
 
-    SECONDS = 12.0  # shutdown delay 5 s, its watches 1 s, start and hooks 5 s
+    SECONDS = 12.0  # 5 s shutdown delay, 1 s to close watches, 5 s for startup and hooks.
     ON_CONTROL_PLANE = True
 
     @property
@@ -28,8 +28,8 @@ class RollApiServer(Swap, frozen=True, kw_only=True):
         server = state.api_server(self.host)
         if server is None:
             return False
-        if (there := self.there(state)) is not True:
-            return there
+        if (at_target := self.there(state)) is not True:
+            return at_target
         return every(self.speaks(effective(server, state)), state.serves(self.host))
 
     def leaves_balancer(self, state: ClusterState) -> bool:
@@ -39,19 +39,19 @@ class RollApiServer(Swap, frozen=True, kw_only=True):
         return edits.api_server_down(state, self.host)
 
     def after(self, state: ClusterState) -> ClusterState:
-        acts_as = self.emulate or str(Minor.parse(self.target))
+        effective_minor = self.emulate or str(Minor.parse(self.target))
         state = edits.emulation(state, self.host, self.component, self.emulate)
         state = edits.api_server(
-            state, self.host, version=self.target, emulation_version=acts_as, ready=True
+            state, self.host, version=self.target, emulation_version=effective_minor, ready=True
         )
         state = edits.balancer(state, self.host, admin="ready", check="up")
         return edits.started(state, self.host, self.component, self.target)
 
 
 class SwapApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-server"):
-    """Drain the host out of the load balancer, switch the kube-apiserver binary, verify, re-enter.
+    """Drain an API server from the load balancer, replace its binary, verify it and re-enable it.
 
-    `emulate` is the minor the new binary shall emulate, "" for none (its own).
+    `emulate` is the minor version that the new binary should emulate, or "" for none.
     """
 
     host: Name
@@ -61,7 +61,7 @@ class SwapApiServer(RollApiServer, frozen=True, kw_only=True, tag="swap-api-serv
 
 
 class FinishEmulation(RollApiServer, frozen=True, kw_only=True, tag="finish-emulation"):
-    """Restart one API server without `--emulated-version`: it serves `target` itself."""
+    """Restart an API server without `--emulated-version`, so that it serves the target's APIs."""
 
     host: Name
     target: VersionText

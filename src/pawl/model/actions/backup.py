@@ -1,4 +1,4 @@
-"""A snapshot of etcd."""
+"""The action that takes an etcd snapshot."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from pawl.model.names import Name
 
 
 class BackupEtcd(Action, frozen=True, kw_only=True, tag="backup-etcd"):
-    """Save a snapshot from `host`'s member, prove it by a restore into a throw-away directory."""
+    """Save a snapshot from the member on `host`, and verify it with a test restore."""
 
-    SECONDS = 1.0  # field: save 0.9 s and restore 0.7 s for 126 MB
+    SECONDS = 1.0  # Measured for 126 MB: 0.9 s to save and 0.7 s to restore.
 
     host: Name
 
     @property
     def place(self) -> str:
-        return ""  # it only reads there
+        return ""  # The step does not disrupt the host.
 
     @property
     def touches(self) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""Certificates that kubeadm has made for one control plane."""
+"""The action that renews kubeadm-managed certificates."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from pawl.model.names import Name
 
 
 class RenewCertificates(Action, frozen=True, kw_only=True, tag="renew-certificates"):
-    """Have kubeadm renew all certificates of a control plane. Its components take them up when they
-    are restarted, which later steps do."""
+    """Renew all certificates of a control plane node with kubeadm.
+
+    The components load the new certificates when later steps restart them.
+    """
 
     SECONDS = 2.0
 

@@ -1,4 +1,4 @@
-"""Control-plane machines: a new one for each old one."""
+"""Actions that replace control plane machines."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pawl.model.version import Minor, arrived
 
 
 class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-plane"):
-    """A new control-plane machine, verified at its own address, then into the load balancer."""
+    """Create a control plane machine, verify its API server, and add it to the load balancer."""
 
     SECONDS = 30.0
     ON_CONTROL_PLANE = True
@@ -32,22 +32,23 @@ class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-pl
         return True
 
     def installs(self, state: ClusterState) -> tuple[Place, ...]:
-        beside = sorted({c.component for c in state.controllers})
-        return places(self.machine, self.target, CONTROL_PLANE[0], *beside)
+        controllers = sorted({c.component for c in state.controllers})
+        return places(self.machine, self.target, CONTROL_PLANE[0], *controllers)
 
     def made(self, state: ClusterState, *, ready: bool) -> ClusterState:
-        """Return the facts with the new machine, which runs all components of the target version.
+        """Return the state with the new machine, which runs all components at the target version.
 
-        They emulate the minor that the plan names. It joins the balancer only when it is `ready`.
+        The components emulate the planned minor version. The API server receives traffic only if
+        `ready` is true.
         """
         name, version = self.machine, self.target if ready else None
         flags = (f"{EMULATED_VERSION}={self.emulate}",) if self.emulate else ()
-        acts_as = self.emulate or str(Minor.parse(self.target))
+        effective_minor = self.emulate or str(Minor.parse(self.target))
         server = ApiServer(
             host=name,
             url="",
             version=version,
-            emulation_version=acts_as if ready else None,
+            emulation_version=effective_minor if ready else None,
             ready=ready,
         )
         entry = BalancerMember(
@@ -78,8 +79,10 @@ class AddControlPlane(AddMachine, frozen=True, kw_only=True, tag="add-control-pl
 
 
 class RetireControlPlane(Action, frozen=True, kw_only=True, tag="retire-control-plane"):
-    """Drain the old control-plane machine out of the balancer, stop it, remove it. It runs
-    `source`; `successor` has taken its place."""
+    """Drain an old control plane machine from the load balancer, stop it and delete it.
+
+    The machine runs version `source`, and `successor` is its replacement.
+    """
 
     SECONDS = 14.0
     LASTS = True

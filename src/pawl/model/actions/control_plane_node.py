@@ -1,4 +1,4 @@
-"""A control plane of kubeadm whose kubelet and static pods change in one restart."""
+"""The action that upgrades a kubeadm control plane node's kubelet and static pods together."""
 
 from __future__ import annotations
 
@@ -15,17 +15,18 @@ from pawl.model.names import Name
 
 
 class SwapControlPlaneNode(SwapNode, frozen=True, kw_only=True, tag="swap-control-plane-node"):
-    """Empty a control plane, end its static pods, and start each once under the new kubelet.
+    """Drain a control plane node, stop its static pods, and start them under the new kubelet.
 
-    `changes` are what they run from then on: the API server as itself, the controllers' new
-    versions, another patch release of etcd. A kubelet of another minor starts every static pod anew
-    anyway, so these changes cost no restart of their own."""
+    A kubelet of a new minor version restarts all static pods anyway. `changes` are applied during
+    that restart at no extra cost: ending the API server's emulation, upgrading the controllers, and
+    an etcd patch upgrade.
+    """
 
     # Measured with three control planes on two cores: 69, 69 and 85 s, the last one with two pods
     # to move (docs/kubeadm.md).
     SECONDS = 80.0
     BESIDE_PODS = 68.0
-    API_SERVER_RESTARTS = 0.0  # it is part of these
+    API_SERVER_RESTARTS = 0.0  # Already included in the times above.
     ON_CONTROL_PLANE = True
 
     host: Name
@@ -33,8 +34,10 @@ class SwapControlPlaneNode(SwapNode, frozen=True, kw_only=True, tag="swap-contro
 
     @property
     def apart(self) -> tuple[SwapNode | SwapController | SwapEtcdMember, ...]:
-        """Return the parts of the kubelet, the controllers and etcd as steps of their own: what
-        goes back without the API server."""
+        """Return the kubelet, controller and etcd changes as separate actions.
+
+        These can be rolled back without rolling back the API server.
+        """
         kubelet = SwapNode(
             node=self.node, source=self.source, target=self.target, restarts=self.restarts
         )
@@ -51,11 +54,13 @@ class SwapControlPlaneNode(SwapNode, frozen=True, kw_only=True, tag="swap-contro
         return (*super().installs(state), *others)
 
     def half_done(self, state: ClusterState) -> bool:
-        """Return also True where the old kubelet runs on over the new one's package: its next
-        start, whenever that is, would change the version."""
-        laid = state.installed(self.host, "kubelet").chosen == self.target
+        """Also return True if the new kubelet is installed but the old one is still running.
+
+        The kubelet would otherwise change its version at its next, unplanned restart.
+        """
+        is_installed = state.installed(self.host, "kubelet").chosen == self.target
         return (
             super().half_done(state)
-            or (laid and self.there(state) is False)
+            or (is_installed and self.there(state) is False)
             or any(not state.installed(self.host, c).up for c in self.restarts)
         )

@@ -1,4 +1,4 @@
-"""Another binary for a controller or kube-proxy on one host: they need no drain."""
+"""Actions that upgrade a controller or kube-proxy on one host. They need no drain."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ CONTROLLERS = ("kube-controller-manager", "kube-scheduler", "cloud-controller-ma
 
 
 class SwapController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
-    """Switch kube-controller-manager, kube-scheduler or cloud-controller-manager on one host."""
+    """Upgrade kube-controller-manager, kube-scheduler or cloud-controller-manager on one host."""
 
     SECONDS = 1.5
     ON_CONTROL_PLANE = True
@@ -28,9 +28,9 @@ class SwapController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
         return controller.version if controller else None
 
     def reached(self, state: ClusterState) -> bool | None:
-        controller, there = state.controller(self.component, self.host), self.there(state)
-        if controller is None or there is not True:
-            return there
+        controller, at_target = state.controller(self.component, self.host), self.there(state)
+        if controller is None or at_target is not True:
+            return at_target
         return every(self.speaks(effective_controller(controller, state)), controller.healthy)
 
     def during(self, state: ClusterState) -> ClusterState:
@@ -46,7 +46,7 @@ class SwapController(Swap, frozen=True, kw_only=True, tag="swap-controller"):
 
 
 class SwapKubeProxy(Swap, frozen=True, kw_only=True, tag="swap-kube-proxy"):
-    """Switch kube-proxy on one host."""
+    """Upgrade kube-proxy on one host."""
 
     SECONDS = 1.5
 

@@ -1,4 +1,4 @@
-"""Steps on etcd as a whole: leadership, convergence, downgrade."""
+"""Actions on the etcd cluster as a whole: leadership transfer, convergence and downgrade."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pawl.model.names import Name, VersionText
 from pawl.model.version import Minor, minor_of
 
 STORAGE_VERSION_SINCE = Minor(3, 6)
-"""Before it a member reports no storage version."""
+"""Older etcd members do not report a storage version."""
 
 
 class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):
-    """Move leadership away from `away_from` to a healthy, caught-up, upgraded voter, verified."""
+    """Transfer leadership from `away_from` to a healthy, up-to-date and upgraded voting member."""
 
-    SECONDS = 0.8  # under 0.1 s, and reading the leader again
+    SECONDS = 0.8  # The transfer takes under 0.1 s; the rest is verification.
 
     away_from: Name
     prefer: tuple[Name, ...] = ()
@@ -36,23 +36,25 @@ class MoveEtcdLeader(Action, frozen=True, kw_only=True, tag="move-etcd-leader"):
 
 
 class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
-    """Wait until every member reports cluster (and from 3.6 storage) version `minor`; verify
-    member ids and alarms. The data was compared when the last member was back.
+    """Wait until all members report cluster version `minor`, then verify member IDs and alarms.
 
-    `down`: the end of a downgrade, so every binary must be at `minor` too.
+    From etcd 3.6, the storage version must match too. The members' data was already compared after
+    the last member restarted. `down` marks the end of a downgrade, where all binaries must also be
+    at `minor`.
     """
 
-    SECONDS = 1.0  # up to 4 s, the servers' monitor tick, mostly passed by then
+    SECONDS = 1.0  # etcd checks versions every 4 s, and most of that has usually passed.
 
     minor: VersionText
     down: bool = False
 
     def reached(self, state: ClusterState) -> bool | None:
-        """Return whether every member has the wanted cluster version and storage version.
+        """Return whether every member has the expected cluster version and storage version.
 
-        Going up, a newer version counts too. Going down, the binaries must be down as well.
+        In an upgrade, a newer version also counts. In a downgrade, the binaries must be downgraded
+        too.
         """
-        wanted = Minor.parse(self.minor)
+        expected = Minor.parse(self.minor)
         if not _all_answer(state):
             return None
         clusters = [minor_of(m.cluster_version or "") for m in state.members]
@@ -60,13 +62,13 @@ class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
             return None
         if self.down:
             binaries = [minor_of(m.version or "") for m in state.members]
-            return all(m is not None and m <= wanted for m in (*binaries, *clusters))
-        stores = wanted >= STORAGE_VERSION_SINCE
-        stored = [minor_of(m.storage_version or "") for m in state.members if stores]
-        return all(m is not None and m >= wanted for m in (*stored, *clusters))
+            return all(m is not None and m <= expected for m in (*binaries, *clusters))
+        has_storage_version = expected >= STORAGE_VERSION_SINCE
+        stored = [minor_of(m.storage_version or "") for m in state.members if has_storage_version]
+        return all(m is not None and m >= expected for m in (*stored, *clusters))
 
     def after(self, state: ClusterState) -> ClusterState:
-        """Return the facts with the new cluster version, which the servers set by themselves."""
+        """Predict the new cluster version, which the members set automatically."""
         version = f"{self.minor}.0"
 
         def converged(m: EtcdMember) -> EtcdMember:
@@ -77,24 +79,24 @@ class ConvergeEtcd(Action, frozen=True, kw_only=True, tag="converge-etcd"):
 
 
 class EnableEtcdDowngrade(Action, frozen=True, kw_only=True, tag="enable-etcd-downgrade"):
-    """`downgrade validate` and `enable`, then wait until every storage version is `minor`."""
+    """Validate and enable an etcd downgrade, then wait until every storage version is `minor`."""
 
-    SECONDS = 5.0  # field: 4.1 s
+    SECONDS = 5.0  # Measured: 4.1 s.
 
     minor: VersionText
 
     def reached(self, state: ClusterState) -> bool | None:
-        """Return whether no member is above the wanted minor any more.
+        """Return whether all members are at or below the target minor version.
 
-        Members of 3.5 and older report no storage version, so their binary counts instead.
+        Members of 3.5 and older report no storage version, so their binary version is used instead.
         """
         if not _all_answer(state):
             return None
-        wanted = Minor.parse(self.minor)
+        target = Minor.parse(self.minor)
         for m in state.members:
             stored = minor_of(m.storage_version or m.version or "")
             cluster = minor_of(m.cluster_version or "")
-            if cluster is None or cluster > wanted or (stored is not None and stored > wanted):
+            if cluster is None or cluster > target or (stored is not None and stored > target):
                 return False
         return True
 
@@ -105,7 +107,8 @@ class EnableEtcdDowngrade(Action, frozen=True, kw_only=True, tag="enable-etcd-do
 
 
 class CancelEtcdDowngrade(Action, frozen=True, kw_only=True, tag="cancel-etcd-downgrade"):
-    """`downgrade cancel`: the exit of a downgrade while at least one member is still new."""
+    """Cancel an etcd downgrade. This is possible while at least one member runs the newer
+    version."""
 
     SECONDS = 1.0
 
@@ -123,8 +126,7 @@ def _all_answer(state: ClusterState) -> bool:
 
 
 def storage_of(binary: str, cluster: str | None) -> str | None:
-    """Return the storage version that a member reports: from 3.6 on that of the cluster, before
-    none."""
+    """Return the storage version that a member reports: the cluster version, or None before 3.6."""
     if Minor.parse(binary) < STORAGE_VERSION_SINCE:
         return None
     return cluster or f"{Minor.parse(binary)}.0"

@@ -1,4 +1,4 @@
-"""Another binary for one etcd member: in place, or with a new machine on the same data disk."""
+"""Actions that upgrade one etcd member, in place or on a new machine with the same data disk."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pawl.model.version import Minor
 
 
 class SwapMember(Swap, frozen=True, kw_only=True):
-    """Base of the two."""
+    """The base class of actions that change the version of an etcd member."""
 
     ON_CONTROL_PLANE = True
 
@@ -35,8 +35,8 @@ class SwapMember(Swap, frozen=True, kw_only=True):
         if edits.is_leader(state, self.host):
             state = edits.leader_away(state, self.host)
         others = [m for m in state.members if m.host != self.host]
-        told = [m.cluster_version for m in (state.member(self.host), *others) if m]
-        cluster = next(filter(None, told), None)
+        reported = [m.cluster_version for m in (state.member(self.host), *others) if m]
+        cluster = next(filter(None, reported), None)
         state = edits.member(
             state,
             self.host,
@@ -51,10 +51,11 @@ class SwapMember(Swap, frozen=True, kw_only=True):
 
 
 class SwapEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-member"):
-    """Stop the member, switch its binary, start it on the same data; wait until caught up."""
+    """Stop a member, replace its binary, start it on the same data, and wait until it catches
+    up."""
 
-    # 7 s of it are etcd's own: it waits its request timeout for the watches of API servers to end
-    # before it stops; 2 s are between the two looks at the quorum.
+    # etcd waits 7 s (its request timeout) for the API servers' watches to close before it stops,
+    # and the two quorum checks are 2 s apart.
     SECONDS = 12.0
 
     host: Name
@@ -72,12 +73,12 @@ class SwapEtcdMember(SwapMember, frozen=True, kw_only=True, tag="swap-etcd-membe
 
     def after(self, state: ClusterState) -> ClusterState:
         etcd = state.installed(self.host, "etcd")
-        wanted = etcd_flags.next_start(self.target, state.members, etcd.flags, etcd)
-        return edits.installed(super().after(state), self.host, "etcd", flags=wanted)
+        next_flags = etcd_flags.next_start(self.target, state.members, etcd.flags, etcd)
+        return edits.installed(super().after(state), self.host, "etcd", flags=next_flags)
 
 
 class ReplaceEtcdMachine(SwapMember, frozen=True, kw_only=True, tag="replace-etcd-machine"):
-    """Rebuild the member's machine from the new image; data disk and address are kept."""
+    """Recreate a member's machine from the new image, keeping its data disk and address."""
 
     SECONDS = 20.0
 

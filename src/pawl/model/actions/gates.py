@@ -1,4 +1,4 @@
-"""Steps that change nothing: preflight, soak, the point of no return, the landed check."""
+"""Actions that change nothing: preflight, soak, point of no return and final verification."""
 
 from __future__ import annotations
 
@@ -8,20 +8,22 @@ from pawl.model.actions.action import Action
 from pawl.model.names import Name, OptionalVersion, VersionText
 
 LAST = "landed"
-"""The gate of the soak after the last nodes: there is nothing behind it to hold."""
+"""The name of the soak that follows the last nodes, and holds back no further upgrade."""
 
 
 class Preflight(Action, frozen=True, kw_only=True, tag="preflight"):
-    """Observe and run all checks again, just before anything is touched."""
+    """Repeat all preflight checks against the live cluster, immediately before the first change."""
 
-    SECONDS = 1.0  # one observation of everything
+    SECONDS = 1.0  # One full observation.
     ALWAYS = True
 
 
 class Guarded(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What must be so at a gate, when it begins and when it ends: `component` runs `version` (or a
-    later one) on each host of `new`, and on none of `held_back` yet. `acting_as`: API servers of
-    `new` still emulate this minor, and that is what is held back."""
+    """A condition that must hold at the start and the end of a soak or approval.
+
+    `component` must run `version` or later on every host in `new`, and on no host in `held_back`.
+    If `acting_as` is set, the API servers in `new` must still emulate that minor version.
+    """
 
     component: Name
     version: VersionText
@@ -31,7 +33,7 @@ class Guarded(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class Gate(Action, frozen=True, kw_only=True):
-    """Base of the two that hold what comes behind them."""
+    """The base class of soaks and approvals, which hold back the steps that follow them."""
 
     SECONDS = 0.0
     ALWAYS = True
@@ -40,8 +42,10 @@ class Gate(Action, frozen=True, kw_only=True):
 
 
 class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
-    """Watch the cluster for `seconds`; any regression pauses the run. The last soak guards nothing:
-    the landed check that follows asserts each object."""
+    """Monitor the cluster for `seconds`, and pause the run if its health degrades.
+
+    The last soak has no condition, because the final verification checks every object.
+    """
 
     gate: str
     seconds: float
@@ -52,14 +56,15 @@ class Soak(Gate, frozen=True, kw_only=True, tag="soak"):
 
 
 class PointOfNoReturn(Gate, frozen=True, kw_only=True, tag="point-of-no-return"):
-    """Wait for the named approval: after it, what `loses` says cannot be undone cheaply."""
+    """Wait for the named approval. `loses` describes the rollback that is unavailable afterward."""
 
     approval: str
     loses: str
 
 
 class Landed(Action, frozen=True, kw_only=True, tag="landed"):
-    """Assert per object that the version runs, and that what pawl changed was given back."""
+    """Verify that every component runs its target version and all temporary changes are
+    reverted."""
 
     SECONDS = 0.8
     ALWAYS = True

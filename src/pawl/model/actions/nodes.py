@@ -1,4 +1,4 @@
-"""Nodes: another kubelet in place, or a new machine for each old one."""
+"""Actions that upgrade nodes, in place or by replacing their machines."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _OUR_CORDON = marks.OWNER_PREFIX + "projected"
 
 
 class AddNode(AddMachine, frozen=True, kw_only=True, tag="add-node"):
-    """A new worker; done when its node is Ready at `target`."""
+    """Create a worker. The step is complete when its node is Ready at version `target`."""
 
     SECONDS = 3.5
 
@@ -40,13 +40,13 @@ class AddNode(AddMachine, frozen=True, kw_only=True, tag="add-node"):
 
 
 def _components(state: ClusterState) -> tuple[str, ...]:
-    """Return what runs on each node's host."""
+    """Return the components that run on every worker host."""
     proxies = any(n.kube_proxy for n in state.nodes)
     return ("kubelet", "kube-proxy") if proxies else ("kubelet",)
 
 
 class CloseNodes(Action, frozen=True, kw_only=True, tag="close-nodes"):
-    """Taint all old nodes NoSchedule with pawl's own taint, so no pod lands on one twice."""
+    """Add pawl's NoSchedule taint to all old nodes, so that no pod has to move twice."""
 
     SECONDS = 0.5
 
@@ -65,7 +65,7 @@ class CloseNodes(Action, frozen=True, kw_only=True, tag="close-nodes"):
 
 
 class OpenNodes(Action, frozen=True, kw_only=True, tag="open-nodes"):
-    """Take pawl's taints and cordons off these nodes, so that pods may land there again."""
+    """Remove pawl's taints and cordons from these nodes, so that they are schedulable again."""
 
     SECONDS = 0.5
 
@@ -84,11 +84,14 @@ class OpenNodes(Action, frozen=True, kw_only=True, tag="open-nodes"):
 
 
 class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
-    """Cordon, drain by the Eviction API, wait for volumes to detach, remove node and machine. Its
-    kubelet is `source`; `successor` has taken its place. A node may have another name than its
-    machine, and only the node tells that: it is gone before the machine is."""
+    """Cordon and drain a node, wait for its volumes to detach, and delete it and its machine.
 
-    SECONDS = 15.0  # two tiers of pods, each with a successor to wait for and 5 s to stop
+    The node runs kubelet version `source`, and `successor` is its replacement. The machine's name
+    is stored separately, because it can differ from the node's, and the Node object that links the
+    two is deleted first.
+    """
+
+    SECONDS = 15.0  # Two tiers of pods, each waiting for a replacement and taking 5 s to stop.
     BESIDE_PODS = 1.0
     LASTS = True
     REMOVES_MACHINE = True
@@ -116,16 +119,18 @@ class RetireNode(Action, frozen=True, kw_only=True, tag="retire-node"):
 
 
 class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
-    """In place: cordon, drain, switch kubelet, Ready again at `target`, give the cordon back.
+    """Upgrade a node in place: cordon, drain, upgrade the kubelet, wait for Ready, uncordon.
 
-    `restarts` are the static pods that the new kubelet starts anew: on a control plane the machine
-    leaves the load balancer, and etcd's lead, before. `kubeadm` is what kubeadm of the target is
-    asked to write first: "apply" (the cluster's configuration, then this machine's) or "node" (this
-    machine's alone); "" where the cluster is not kubeadm's."""
+    Attributes:
+        restarts: The static pods that the new kubelet restarts. On a control plane node, the API
+            server first leaves the load balancer and etcd leadership is moved.
+        kubeadm: The configuration that the target's kubeadm writes first: "apply" for the cluster's
+            and this node's, "node" for this node's only, or "" without kubeadm.
+    """
 
     SECONDS = 12.0
     BESIDE_PODS = 3.0
-    # More, where an API server restarts with the kubelet: such steps took 34 and 35 s without pods.
+    # The extra time if an API server restarts too. Such steps took 34 and 35 s without pods.
     API_SERVER_RESTARTS = 30.0
 
     node: Name
@@ -141,15 +146,16 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
 
     @property
     def started_anew(self) -> tuple[str, ...]:
-        """Return the pods that the new kubelet starts anew for certain: none within a minor."""
+        """Return the static pods that the new kubelet always restarts. A patch upgrade restarts
+        none."""
         same = self.source and Minor.parse(self.source) == Minor.parse(self.target)
         return () if same else self.restarts
 
     def ends_first(self, state: ClusterState) -> tuple[str, ...]:
-        """Return the pods that pawl ends before the kubelet changes: API server, then etcd.
+        """Return the pods that pawl stops before upgrading the kubelet: the API server, then etcd.
 
-        The new kubelet would end both at once. With a single API server, or two etcd members, pawl
-        ends none, because that would extend the downtime.
+        The new kubelet would otherwise stop both at once. With a single API server or two etcd
+        members, pawl stops neither, because that would extend the downtime.
         """
         pods = ("kube-apiserver", "etcd")
         redundant = len(state.api_servers) > 1 and len(state.voters) != 2
@@ -194,8 +200,8 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
             state = edits.etcd_down(state, host)
         if "kube-apiserver" in self.restarts:
             state = edits.api_server_down(state, host)
-        closed = {"ready": False, "unschedulable": True, "cordoned_by": _OUR_CORDON}
-        return edits.node(state, self.node, **closed)
+        cordoned = {"ready": False, "unschedulable": True, "cordoned_by": _OUR_CORDON}
+        return edits.node(state, self.node, **cordoned)
 
     def after(self, state: ClusterState) -> ClusterState:
         node = state.node(self.node)

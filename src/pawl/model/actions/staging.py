@@ -1,4 +1,4 @@
-"""Binaries staged on a host."""
+"""The action that stages binaries on a host."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from pawl.model.names import Name, VersionText
 
 
 class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
-    """Put the verified binaries of one component's version on a host, beside the running one,
-    and ask the staged binary itself whether it accepts the flags that are in use."""
+    """Copy a component's verified binaries to a host, next to the running version.
 
-    SECONDS = 3.0  # upload of 20-130 MB, a checksum and the question on the host
+    The staged binary is also used to validate the component's current flags.
+    """
+
+    SECONDS = 3.0  # Uploading 20-130 MB, verifying the checksum and validating the flags.
     ALWAYS = True
 
     host: Name
@@ -23,12 +25,11 @@ class StageBinaries(Action, frozen=True, kw_only=True, tag="stage-binaries"):
     version: VersionText
 
     def lies_there(self, state: ClusterState, binaries: Collection[Binaries]) -> bool:
-        """Return whether the very files of the plan lie there; a directory with the version's name
-        says nothing."""
+        """Return whether the files on the host have the plan's checksums."""
         (place,) = self.installs(state)
-        host, wanted = state.host(self.host), approved(binaries, place)
+        host, expected = state.host(self.host), approved(binaries, place)
         ready = host.of(self.component).ready if host and host.reachable else {}
-        return bool(wanted) and ready.get(self.version) == wanted
+        return bool(expected) and ready.get(self.version) == expected
 
     def after(self, state: ClusterState) -> ClusterState:
         ready = state.installed(self.host, self.component).ready

@@ -1,1 +1,1 @@
-"""What was observed of a cluster, and how to read what components say of themselves."""
+"""The observed cluster state, and parsers for the data that components report."""

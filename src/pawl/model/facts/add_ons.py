@@ -16,11 +16,11 @@ OF_KUBEADM: dict[str, KubeadmName] = {
     KUBE_PROXY: "kube-proxy",
     "kube-system/Deployment/coredns": "coredns",
 }
-"""Workload -> what `kubeadm upgrade node phase addon` calls it."""
+"""Maps each workload to its name in `kubeadm upgrade node phase addon`."""
 
 
 def looked_for(config: Config) -> tuple[str, ...]:
-    """Return the workloads that an observation of this cluster reads as add-ons."""
+    """Return the workloads that pawl observes as add-ons in this cluster."""
     kubeadm = OF_KUBEADM if config.layout.kind == "kubeadm" else ()
     return (*kubeadm, *(own.workload for own in config.add_ons))
 
@@ -31,23 +31,24 @@ def name_of(workload: str) -> str:
 
 
 def release_of(add_on: AddOn | None) -> str:
-    """Return the release that the image of its first container names; "" for none."""
+    """Return the version in the image tag of the add-on's first container, or ""."""
     return version_of(add_on.images[0][1]) if add_on and add_on.images else ""
 
 
 def at_release(images: Images, release: str) -> Images:
-    """Return the images with the first container's at this release, where its tag names one."""
+    """Return the images with the first container's tag set to `release`, if that tag is a
+    version."""
     (name, image), *others = images
     return ((name, image_of(image, release) if version_of(image) else image), *others)
 
 
 def replaced(state: ClusterState, add_on: AddOn) -> ClusterState:
-    """Return the facts with this add-on in place of the one of the same workload."""
+    """Return the state with this add-on replacing the entry for the same workload."""
     add_ons = (add_on if a.workload == add_on.workload else a for a in state.add_ons)
     return replace(state, add_ons=tuple(add_ons))
 
 
 def workers(state: ClusterState) -> list[str]:
-    """Return the nodes that are no control plane: those that a Service's load balancer uses."""
-    planes = {h.name for h in state.hosts if "control-plane" in h.roles}
-    return [n.name for n in state.nodes if (n.host or n.name) not in planes]
+    """Return the names of the worker nodes, which are the backends of Service load balancers."""
+    control_planes = {h.name for h in state.hosts if "control-plane" in h.roles}
+    return [n.name for n in state.nodes if (n.host or n.name) not in control_planes]

@@ -1,8 +1,8 @@
-"""Certificates that `kubeadm certs renew` makes anew: all that kubeadm has signed on a control
-plane, and no authority (cmd/kubeadm/app/phases/certs/renewal/manager.go).
+"""The certificates that `kubeadm certs renew` renews on a control plane node.
 
-Left as they are, which is no error to kubeadm: those of etcd where it is no static pod, and all
-that an authority has signed whose key does not lie there.
+kubeadm renews the certificates that it has signed, but no CA
+(cmd/kubeadm/app/phases/certs/renewal/manager.go). It silently skips the certificates of an external
+etcd, and those whose CA key is not on the host.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ BY_CLUSTER = frozenset(
         *(f"{_IN}/{name}.conf" for name in ("admin", "controller-manager", "scheduler")),
     )
 )
-"""Signed by the cluster's authority."""
+"""The files whose certificates are signed by the cluster CA."""
 BY_ETCD = frozenset(
     (
         f"{_IN}/pki/apiserver-etcd-client.crt",
@@ -28,14 +28,14 @@ BY_ETCD = frozenset(
 )
 FRONT_PROXY = f"{_IN}/pki/front-proxy-client.crt"
 SIGNS = "--cluster-signing-key-file"
-"""Flag of the controller-manager, which kubeadm leaves empty where the cluster's authority has no
-key there (cmd/kubeadm/app/phases/controlplane/manifests.go)."""
+"""kubeadm leaves this controller manager flag empty if the cluster CA's key is not on the host
+(cmd/kubeadm/app/phases/controlplane/manifests.go)."""
 YEAR = 365 * 86_400.0
-"""Seconds that a new one is valid for, where kubeadm is not told otherwise."""
+"""kubeadm's default certificate validity, in seconds."""
 
 
 def renewable(host: Host) -> tuple[Certificate, ...]:
-    """Return those of a host. A kubeconfig holds its authority's certificate too."""
+    """Return the host's renewable certificates, excluding the CAs embedded in kubeconfig files."""
     authorities = {c.subject for c in host.certificates if c.where.endswith("/ca.crt")}
     files = {FRONT_PROXY}
     if value_of(host.of("kube-controller-manager").flags, SIGNS) != "":
@@ -46,7 +46,7 @@ def renewable(host: Host) -> tuple[Certificate, ...]:
 
 
 def renewed(name: str, state: ClusterState) -> tuple[Certificate, ...]:
-    """Return the certificates of a host as they are once kubeadm has renewed them."""
+    """Predict the certificates of a host after kubeadm has renewed them."""
     host = state.host(name)
     if host is None:
         return ()

@@ -1,9 +1,9 @@
-"""What was observed: the live cluster as immutable facts, all with one timestamp.
+"""The observed state of a cluster, as immutable data with a single timestamp.
 
-Nothing here decides. A fact that could not be read is `None` and is named in
-`ClusterState.unread`, so "not read" can never look like "clean". Versions are strings as the
-component reported them, without a leading "v"; `pawl.model.version` gives them an order.
-Times are seconds since the epoch (UTC), sizes are bytes, durations are seconds.
+A value that could not be read is `None`, and its source is listed in `ClusterState.unread`, so
+missing data is never mistaken for a healthy state. Versions are strings as the component reported
+them, without a leading "v"; use `pawl.model.version` to compare them. Timestamps are Unix time,
+sizes are in bytes and durations are in seconds.
 """
 
 from __future__ import annotations
@@ -18,35 +18,34 @@ from pawl.model.facts.startup import ApiServerTrust, KubeletIdentity, StartupPro
 from pawl.model.text import line
 
 CONTROL_PLANE_POOL = "control-plane"
-"""The role of a control plane, and the pool of its node."""
+"""The role of a control plane host, which is also the name of its node pool."""
 INSPECTION_FAILED = "accepted the SSH connection, but the inspection script failed"
 NOT_ROOT = "cannot become root"
 """Phrases in `Unread.why` that identify a host whose SSH server did answer."""
 
 
 class Fact(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=False):
-    """Base of all facts: frozen, compared by value, encodable to JSON as it is."""
+    """The base class of observed data: immutable, compared by value and serializable as JSON."""
 
 
 class Unread(Fact, frozen=True, kw_only=True):
-    """A source that gave no answer. `why` is a sentence for a person."""
+    """A source that could not be read. `why` explains the failure to the operator."""
 
     source: str
     why: str
 
     def __post_init__(self) -> None:
-        """Escape both fields, because they repeat what hosts, servers and objects said."""
+        """Escape both fields, because they contain text from hosts, servers and objects."""
         for name in ("source", "why"):
             force_setattr(self, name, line(getattr(self, name)))
 
 
 class EtcdMember(Fact, frozen=True, kw_only=True):
-    """One member of the etcd cluster, as it reports itself at its own endpoint.
+    """One etcd member, as reported by its own endpoint.
 
-    `member_id` and `cluster_id` are lower-case hex, as etcdctl prints them. `healthy` is a
-    linearizable read answered at this endpoint, which a member without quorum cannot give.
-    `storage_version` is empty before 3.6. A member listed but not reachable has
-    `version is None`.
+    `member_id` and `cluster_id` are lowercase hexadecimal, as etcdctl prints them. `healthy` means
+    that the endpoint served a linearizable read, which requires quorum. `storage_version` is empty
+    before 3.6. `version` is None for a member that is listed but unreachable.
     """
 
     name: str
@@ -78,10 +77,10 @@ class HealthCheck(Fact, frozen=True, kw_only=True):
 
 
 class ApiServer(Fact, frozen=True, kw_only=True):
-    """One API server, read at its own address, never through the load balancer.
+    """One API server, queried directly rather than through the load balancer.
 
-    `emulation_version` and `min_compatibility_version` are minors ("1.36") from /version
-    (KEP-4330; None before 1.33 or when not reported).
+    `emulation_version` and `min_compatibility_version` are minor versions ("1.36") from /version
+    (KEP-4330). They are None before 1.33 or if the server does not report them.
     """
 
     host: str
@@ -114,8 +113,11 @@ Apart = Literal["", "Windows", "virtual"]
 
 
 class Node(Fact, frozen=True, kw_only=True):
-    """A Kubernetes node. `cordoned_by` is "pawl:<run>" for ours, "" where unknown. `apart`: what it
-    is where it is no Linux machine with a kubelet."""
+    """A Kubernetes node.
+
+    `cordoned_by` is "pawl:<run>" if pawl cordoned the node, and otherwise "". `apart` is set for
+    Windows and virtual nodes, which pawl does not upgrade.
+    """
 
     name: str
     host: str = ""
@@ -136,10 +138,15 @@ class Node(Fact, frozen=True, kw_only=True):
 
 
 class BalancerMember(Fact, frozen=True, kw_only=True):
-    """One server behind the load balancer. `admin` is what was ordered, `check` what it sees.
-    `holds`: users reach the API at an address that is on its host at the moment. `fixed`: the load
-    balancer takes no other servers while it runs. `rewrite_blocker`: why pawl cannot add or remove
-    servers in its configuration file."""
+    """One API server backend of the load balancer.
+
+    Attributes:
+        admin: The administrative state.
+        check: The result of the load balancer's health check.
+        holds: Whether this backend's host currently holds the virtual IP address.
+        fixed: Whether the load balancer cannot add servers at runtime.
+        rewrite_blocker: Why pawl cannot add or remove servers in the configuration file.
+    """
 
     name: str
     address: str
@@ -176,10 +183,10 @@ class Certificate(Fact, frozen=True, kw_only=True):
     rotated: bool = False
 
     def needs_renewal(self, now: float, days: float) -> bool:
-        """Return whether it expires within `days`, that matters, and rotation will not renew it.
+        """Return whether the certificate is needed, expires within `days`, and will not be rotated.
 
-        The kubelet rotates a certificate after 70 to 90% of its lifetime, so rotation has failed
-        if less than 10% is left (k8s.io/client-go/util/certificate, `nextRotationDeadline`).
+        The kubelet rotates a certificate after 70 to 90% of its lifetime, so rotation has failed if
+        less than 10% is left (k8s.io/client-go/util/certificate, `nextRotationDeadline`).
         """
         left = self.not_after - now
         on_schedule = self.rotated and left > 0.1 * (self.not_after - self.not_before)
@@ -187,28 +194,32 @@ class Certificate(Fact, frozen=True, kw_only=True):
 
 
 Sums = dict[str, str]
-"""SHA-256 (lower-case hex) of files, by name."""
+"""Maps file names to their SHA-256 checksums in lowercase hexadecimal."""
 
 
 ProcessState = Literal["", "up", "starting", "stopping", "down", "failed"]
 
 
 class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
-    """One component on one host, however it is run there.
+    """One component on one host, whether it is a systemd unit, a static pod or a package.
 
-    `runs` is the version of its process: "" where none runs, or it cannot be told. `chosen` is the
-    version that a start would run. `ready` are the versions that lie there, each with the sums that
-    its files were last found to have: none where nobody has compared them, or one has changed
-    since. `program` is the SHA-256 of the program that its process runs, where it was asked for.
-    `state` is "" where there is nothing to start, as for kubectl; `since` is when it entered it,
-    `restarts` how often it has crashed and was started again. `by_pawl`: it is down because an
-    pawl process has stopped it for a while, and nobody has started it since. `pod`: it is a static
-    pod of the host's kubelet. `by_environment`: each flag comes as an environment variable of its
-    own, and one that the program does not know is passed over. `grace`: seconds after which the
-    kubelet kills a static pod that was told to end, where its manifest has
-    `terminationGracePeriodSeconds`. `pulls`: by what each start asks the registry for its image,
-    where its manifest has `imagePullPolicy: Always`. `logs` is the command that shows on that host
-    what it says. `flags` are the ones that pawl can edit; for etcd, `settings` has all sources.
+    Attributes:
+        runs: The version of the running process; "" if it is stopped or the version is unknown.
+        chosen: The version that the next start would run.
+        ready: The staged versions with their last verified checksums. The checksums are empty if
+            the files were never verified or have changed since.
+        program: The SHA-256 checksum of the running binary, if it was requested.
+        flags: The flags that pawl can edit. For etcd, `settings` covers all sources.
+        state: The process state; "" for a component that is never started, such as kubectl.
+        restarts: The number of restarts after a crash.
+        since: The time at which the component entered `state`.
+        by_pawl: Whether pawl stopped the component temporarily and it has not been started since.
+        pod: Whether the component is a static pod.
+        grace: The `terminationGracePeriodSeconds` of a static pod, if its manifest sets it.
+        pulls: How the image is referenced, if the manifest has `imagePullPolicy: Always`.
+        by_environment: Whether each flag is passed as an environment variable. The binary then
+            ignores unknown flags.
+        logs: The command that shows the component's log on the host.
     """
 
     component: str
@@ -248,7 +259,7 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def version(self) -> str:
-        """Return the running version, else the one that a start would run."""
+        """Return the running version or, if the component is stopped, the selected version."""
         return self.runs or self.chosen
 
     @property
@@ -258,23 +269,25 @@ class Installed(Fact, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def log_hint(self) -> str:
-        """Return where a person can read why it is in this state, for use in a sentence."""
+        """Return a phrase that directs the operator to the component's log."""
         return f"`{self.logs}`" if self.logs else f"the log of {self.component}"
 
 
 class Host(Fact, frozen=True, kw_only=True):
-    """What a host itself says.
+    """The state of a host, as read over SSH.
 
-    `installed` are the components found there, each once. `boot_id` changes with each boot,
-    `machine_id` with each new machine. `hostname` is what it calls itself. `epoch` is the highest
-    epoch of a pawl process that the host has accepted. `etcd_data` tells one data disk of an etcd
-    member from another (inode and birth of its data); "" when the disk holds none, None where none
-    is expected. `asks` is where its kubelet and its controllers reach the API, by component: the
-    server in the kubeconfig of each.
-    `manifests` are the files in its kubelet's directory, by the static pod that each describes.
-    `processor` is its kind in Go's words, such as amd64, as releases are named.
-    `missing` are files that are not there, each with the component that reads it when it starts, or
-    with kubeadm. `startup_problems` are all other reasons why a component's next start would fail.
+    Attributes:
+        processor: The CPU architecture as a GOARCH value, such as "amd64".
+        machine_id: An ID that changes when the machine is recreated.
+        boot_id: An ID that changes with each boot.
+        epoch: The highest fencing epoch that the host has accepted.
+        installed: The components on the host.
+        etcd_data: Identifies etcd's data disk by the inode and creation time of its data. It is ""
+            if the disk has no data, and None if the host is not an etcd member.
+        asks: The API server URL in the kubeconfig of the kubelet and of each controller.
+        manifests: The files in the kubelet's manifest directory, by the static pod they define.
+        missing: Missing files, each mapped to the component (or kubeadm) that needs it to start.
+        startup_problems: All other reasons why a component's next start would fail.
     """
 
     name: str
@@ -308,19 +321,24 @@ class Host(Fact, frozen=True, kw_only=True):
 
     @property
     def node_pool(self) -> str:
-        """Return the pool of its node, as --pool names it: control planes are one of their own."""
+        """Return the node pool, as used by --pool. All control plane nodes form one pool."""
         return CONTROL_PLANE_POOL if CONTROL_PLANE_POOL in self.roles else self.pool
 
     def of(self, component: str) -> Installed:
-        """Return the component as it is there; one without any facts where it is not."""
+        """Return the component on this host, or an empty `Installed` if it is not there."""
         found = (i for i in self.installed if i.component == component)
         return next(found, Installed(component=component))
 
 
 class Machine(Fact, frozen=True, kw_only=True):
-    """A machine as its provider sees it. `versions` is what its image holds, by component;
-    `replaced_by` what may replace it just now beside pawl, and how to stop that. `replaces` is
-    the `Image.replaces` that pawl created it with, or "" if pawl did not create it."""
+    """A machine as reported by its provider.
+
+    Attributes:
+        versions: The component versions in the machine's image.
+        replaced_by: Describes any process other than pawl that may replace the machine now, and how
+            to stop it.
+        replaces: The `Image.replaces` value that pawl created the machine with, or "".
+    """
 
     name: str
     address: str
@@ -334,7 +352,7 @@ class Machine(Fact, frozen=True, kw_only=True):
 
 
 class DisruptionBudget(Fact, frozen=True, kw_only=True):
-    """A PodDisruptionBudget and what it allows now (policy/v1 status)."""
+    """A PodDisruptionBudget and its current status (policy/v1)."""
 
     namespace: str
     name: str
@@ -345,11 +363,12 @@ class DisruptionBudget(Fact, frozen=True, kw_only=True):
     max_unavailable: str = ""
     min_available: str = ""
     selected: tuple[str, ...] = ()
-    """Pods ("namespace/name") that it selects."""
+    """The selected pods, as "namespace/name"."""
     sync_failed: str = ""
-    """Why its controller cannot compute it (condition DisruptionAllowed, reason SyncFailed)."""
+    """Why the controller cannot compute the status (condition DisruptionAllowed, reason
+    SyncFailed)."""
     observed: bool = True
-    """Whether the controller has computed the numbers at all."""
+    """Whether the controller has computed the status at least once."""
     operator: str = ""
     """The custom resource ("Kind/name") whose operator can open the PDB during a drain, or ""."""
     resolvable: bool = False
@@ -357,7 +376,7 @@ class DisruptionBudget(Fact, frozen=True, kw_only=True):
 
 
 class Workload(Fact, frozen=True, kw_only=True):
-    """A controller of pods and how many of them are ready."""
+    """A workload controller with its desired and ready replica counts."""
 
     kind: str
     namespace: str
@@ -368,13 +387,15 @@ class Workload(Fact, frozen=True, kw_only=True):
 
 
 Images = tuple[tuple[str, str], ...]
-"""(container, image) of a workload's pods, in the order of its template."""
+"""The (container, image) pairs of a workload, in the order of its pod template."""
 
 
 class AddOn(Fact, frozen=True, kw_only=True):
-    """A workload that an upgrade changes, as "kube-system/DaemonSet/kube-proxy". `rolling`: why its
-    rolling update is not complete, "" when it is. `kept_by_others`: another tool writes it again,
-    so kubeadm must not."""
+    """An add-on that an upgrade changes, such as "kube-system/DaemonSet/kube-proxy".
+
+    `rolling` is the reason why its rollout is incomplete, or "". `kept_by_others` is true if
+    another tool manages the add-on, in which case kubeadm must not update it.
+    """
 
     workload: str
     images: Images = ()
@@ -383,11 +404,13 @@ class AddOn(Fact, frozen=True, kw_only=True):
 
 
 class Webhook(Fact, frozen=True, kw_only=True):
-    """An admission webhook that fails closed, and the nodes its backend's ready pods run on.
+    """An admission webhook with `failurePolicy: Fail`.
 
-    `holds` are resources that it matches and that moving a pod needs ("pods", "leases");
-    `blocks_backend`: it matches the creation of its own backend's pods. `in_use`: its selectors
-    match existing objects.
+    Attributes:
+        nodes: The nodes that run the ready pods of its backend.
+        holds: The resources that it intercepts and that moving a pod requires ("pods", "leases").
+        blocks_backend: Whether it intercepts the creation of its own backend's pods.
+        in_use: Whether its selectors match any existing object.
     """
 
     name: str
@@ -399,8 +422,11 @@ class Webhook(Fact, frozen=True, kw_only=True):
 
 
 class ClusterState(Fact, frozen=True, kw_only=True):
-    """All facts of one observation. `complete` is false as soon as anything was not read.
-    `left_alone`: the nodes that are no Linux machines; they are in no other list."""
+    """The result of one observation of the cluster.
+
+    `complete` is false if any source could not be read. `left_alone` lists the Windows and virtual
+    nodes, which do not appear in any other field.
+    """
 
     cluster: str
     taken_at: float
@@ -426,14 +452,14 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         return next((h for h in self.hosts if h.name == name), None)
 
     def installed(self, host: str, component: str) -> Installed:
-        """Return the component on that host; one without any facts where either is not known."""
+        """Return the component on a host, or an empty `Installed` if either is unknown."""
         found = self.host(host)
         return found.of(component) if found else Installed(component=component)
 
     def member(self, host: str) -> EtcdMember | None:
-        """Return the etcd member on that host; if two are listed, the one that runs."""
-        there = [m for m in self.members if m.host == host]
-        return max(there, key=lambda m: (m.healthy, m.version is not None), default=None)
+        """Return the etcd member on a host. If two are listed, the running one is preferred."""
+        members = [m for m in self.members if m.host == host]
+        return max(members, key=lambda m: (m.healthy, m.version is not None), default=None)
 
     def api_server(self, host: str) -> ApiServer | None:
         return next((a for a in self.api_servers if a.host == host), None)
@@ -457,27 +483,29 @@ class ClusterState(Fact, frozen=True, kw_only=True):
         return next((b for b in self.balancer if b.host == host), None)
 
     def serves(self, host: str) -> bool:
-        """Return whether the API server there is ready, and in the balancer if there is one."""
+        """Return whether the host's API server is ready and enabled in the load balancer, if
+        any."""
         server = self.api_server(host)
         return server is not None and server.ready and self.in_balancer(host)
 
     def holds_address(self, host: str) -> bool:
-        """Return whether all users are on this host's API server, by an address that moves."""
+        """Return whether this host holds the virtual IP address, and so receives all API
+        traffic."""
         entry = self.balancer_member(host)
         return entry is not None and entry.holds
 
     def in_balancer(self, host: str) -> bool:
-        """Return whether the balancer sends traffic to this host; True where there is none."""
+        """Return whether the load balancer sends traffic to this host. True if there is none."""
         entry = self.balancer_member(host)
-        sent = entry is not None and entry.admin == "ready" and entry.check != "down"
-        return sent or not self.balancer
+        is_enabled = entry is not None and entry.admin == "ready" and entry.check != "down"
+        return is_enabled or not self.balancer
 
     def machine(self, name: str) -> Machine | None:
         return next((m for m in self.machines if m.name == name), None)
 
     @property
     def replaced_by(self) -> str:
-        """Return what replaces machines just now beside pawl; "" for nothing."""
+        """Describe any process other than pawl that may replace machines now, or return ""."""
         return next((m.replaced_by for m in self.machines if m.replaced_by), "")
 
     @property

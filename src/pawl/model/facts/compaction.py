@@ -1,10 +1,9 @@
-"""At which revision an etcd member has the hash of its data ready, as its own metrics tell.
+"""Find the revision for which an etcd member has a cached hash, from the member's metrics.
 
-While a member compacts, it hashes what it keeps, a batch of keys at a time, and remembers that hash
-(server/storage/mvcc of etcd 3.7.1: kvstore_compaction.go and hash.go; tests see it of 3.5.33 and
-3.6.14). HashKV at the compaction's revision is answered from memory. At any other revision the
-member writes nothing until it has hashed all its data: 0.1 to 0.6 s for 250 MB
-(docs/benchmarks.md).
+During a compaction, a member hashes the retained keys in batches and caches the result (etcd 3.7.1,
+server/storage/mvcc/kvstore_compaction.go and hash.go; also tested with 3.5.33 and 3.6.14). HashKV
+at that revision is served from the cache. At any other revision, the member blocks writes while it
+hashes its data, which takes 0.1 to 0.6 s for 250 MB (docs/benchmarks.md).
 """
 
 from __future__ import annotations
@@ -14,23 +13,22 @@ from collections.abc import Iterable
 REVISION = "etcd_debugging_mvcc_compact_revision"
 TIMES = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
 ENOUGH = 2
-"""Compactions since the member's start. API servers compact up to the revision of the compaction
-before, so the second one covers all that was written until the member started."""
+"""The number of compactions needed since the member started. API servers compact up to the revision
+recorded at the previous compaction, so the second one covers all writes from before the start."""
 
 
 def hashed_revision(metrics: str) -> int:
-    """Return the revision of the last compaction; 0 if the member has no hash ready that covers all
-    that was written before its start."""
-    told = dict.fromkeys((REVISION, TIMES), 0)
+    """Return the revision of the last compaction, or 0 if its hash does not yet cover all writes
+    from before the member started."""
+    values = dict.fromkeys((REVISION, TIMES), 0)
     for line in metrics.splitlines():
         name, _, value = line.partition(" ")
-        if name in told:
-            told[name] = int(float(value))
-    return told[REVISION] if told[TIMES] >= ENOUGH else 0
+        if name in values:
+            values[name] = int(float(value))
+    return values[REVISION] if values[TIMES] >= ENOUGH else 0
 
 
 def ready_on_all(revisions: Iterable[int]) -> int:
-    """Return the revision at which all members have their hash ready, by the `hashed_revision` of
-    each; 0 if there is none."""
+    """Return the `hashed_revision` that all members share, or 0 if they differ."""
     found = set(revisions)
     return found.pop() if len(found) == 1 else 0

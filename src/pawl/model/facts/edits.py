@@ -1,6 +1,6 @@
-"""Return a copy of a cluster's state in which one fact differs.
+"""Functions that return a modified copy of a `ClusterState`.
 
-Steps use these functions to say what the cluster looks like while and after they run.
+Actions use them to predict the state during and after a step.
 """
 
 from __future__ import annotations
@@ -52,18 +52,18 @@ def machine(state: ClusterState, name: str, **changes: object) -> ClusterState:
 
 
 def _with(changes: dict[str, object], facts: tuple[F, ...], key: str, value: str) -> tuple[F, ...]:
-    """Return the facts, with changes to the one that has this value."""
+    """Return the items, with `changes` applied to those whose field `key` equals `value`."""
     return tuple(replace(f, **changes) if getattr(f, key) == value else f for f in facts)
 
 
 def installed(state: ClusterState, name: str, component: str, /, **changes: object) -> ClusterState:
-    """Change a component's facts on a host; add the component if the host had none."""
+    """Update a component on a host, adding the component if it is not there."""
     found = state.host(name)
     if found is None:
         return state
-    now = replace(found.of(component), **changes)
+    updated = replace(found.of(component), **changes)
     rest = tuple(i for i in found.installed if i.component != component)
-    return host(state, name, installed=(*rest, now))
+    return host(state, name, installed=(*rest, updated))
 
 
 def started(state: ClusterState, name: str, component: str, version: str) -> ClusterState:
@@ -72,14 +72,14 @@ def started(state: ClusterState, name: str, component: str, version: str) -> Clu
 
 
 def stopped(state: ClusterState, name: str, component: str) -> ClusterState:
-    """Mark the component as stopped on the host by an order, not by a crash."""
+    """Mark the component as stopped cleanly on the host."""
     return installed(state, name, component, runs="", state="down")
 
 
 def emulation(state: ClusterState, name: str, component: str, minor: str) -> ClusterState:
     """Set the emulated minor in the component's flags on the host; "" removes it."""
-    now = flags.with_emulation(state.installed(name, component).flags, minor)
-    return installed(state, name, component, flags=now)
+    updated = flags.with_emulation(state.installed(name, component).flags, minor)
+    return installed(state, name, component, flags=updated)
 
 
 def is_leader(state: ClusterState, host: str) -> bool:
@@ -88,28 +88,28 @@ def is_leader(state: ClusterState, host: str) -> bool:
 
 
 def leader(state: ClusterState, host: str) -> ClusterState:
-    """Make the member of this host the only leader."""
+    """Make the etcd member on this host the only leader."""
     return replace(state, members=tuple(replace(m, leader=m.host == host) for m in state.members))
 
 
 def leader_away(state: ClusterState, away: str, prefer: tuple[str, ...] = ()) -> ClusterState:
-    """Move the leadership from `away` to a healthy voter, one of `prefer` if possible."""
+    """Move etcd leadership from `away` to a healthy voting member, preferring those in `prefer`."""
     others = [m.host for m in state.voters if m.host != away and m.healthy]
-    wanted = [h for h in prefer if h in others] + others
-    return leader(state, wanted[0]) if wanted else state
+    candidates = [h for h in prefer if h in others] + others
+    return leader(state, candidates[0]) if candidates else state
 
 
 def etcd_down(state: ClusterState, host: str) -> ClusterState:
-    """Mark the member of this host as stopped and let another one lead."""
+    """Mark the etcd member on this host as stopped, and move its leadership."""
     if is_leader(state, host):
         state = leader_away(state, host)
-    nothing = dict.fromkeys(("version", "cluster_version", "storage_version"))
-    state = member(state, host, healthy=False, leader=False, **nothing)
+    versions = dict.fromkeys(("version", "cluster_version", "storage_version"))
+    state = member(state, host, healthy=False, leader=False, **versions)
     return stopped(state, host, "etcd")
 
 
 def api_server_down(state: ClusterState, host: str) -> ClusterState:
-    """Take the API server of this host out of the balancer and mark it as stopped."""
+    """Mark the API server on this host as stopped and drained from the load balancer."""
     state = balancer(state, host, admin="drain", check="down")
     state = api_server(state, host, ready=False, version=None, emulation_version=None)
     return stopped(state, host, "kube-apiserver")
@@ -123,7 +123,7 @@ def made(
     in_use: tuple[str, ...] = (),
     replaces: str = "",
 ) -> ClusterState:
-    """Add a new machine whose image holds this version of the components."""
+    """Add a machine that runs these components at this version."""
     ready: dict[str, Sums] = {version: {}}
     found = tuple(
         Installed(component=c, runs=version, chosen=version, ready=ready, flags=in_use)
@@ -146,7 +146,7 @@ def made(
 
 
 def gone(state: ClusterState, name: str) -> ClusterState:
-    """Remove the machine, its control-plane components and its entry in the balancer."""
+    """Remove a machine with its control plane components and its load balancer entry."""
     return replace(
         state,
         hosts=tuple(h for h in state.hosts if h.name != name),

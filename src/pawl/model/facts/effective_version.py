@@ -1,4 +1,4 @@
-"""As which minor a component acts: the one that it emulates, else its own (KEP-4330)."""
+"""A component's effective minor version: the emulated one if set, otherwise its own (KEP-4330)."""
 
 from __future__ import annotations
 
@@ -9,10 +9,9 @@ from pawl.model.version_table import EMULATION_FLOOR
 
 
 def effective(server: ApiServer, state: ClusterState) -> Minor | None:
-    """Return what this API server is to everybody else; None while it does not answer.
+    """Return the effective minor version of an API server, or None if it does not respond.
 
-    Before 1.33 /version does not report the emulated version, so the flag in the host's file
-    stands in for it.
+    Before 1.33, /version does not report the emulated version, so pawl reads the flag on the host.
     """
     if server.version is not None and server.emulation_version:
         return minor_of(server.emulation_version)
@@ -20,7 +19,7 @@ def effective(server: ApiServer, state: ClusterState) -> Minor | None:
 
 
 def effective_controller(controller: Controller, state: ClusterState) -> Minor | None:
-    """Return the same of a controller-manager or scheduler, whose flag is the only witness."""
+    """Return the effective minor version of a controller manager or scheduler, from its flags."""
     return _by_flag(controller.version, controller.host, controller.component, state)
 
 
@@ -29,6 +28,6 @@ def _by_flag(version: str | None, host: str, component: str, state: ClusterState
         return None
     own = minor_of(version)
     if own is not None and own >= EMULATION_FLOOR:
-        said = flags.emulated_minor(state.installed(host, component).flags)
-        return minor_of(said) if said else own
+        emulated = flags.emulated_minor(state.installed(host, component).flags)
+        return minor_of(emulated) if emulated else own
     return own

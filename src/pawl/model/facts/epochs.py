@@ -1,9 +1,9 @@
-"""Epochs of pawl processes: which numbers are believed.
+"""Decide which fencing epochs are plausible.
 
-An epoch rises with each process, and each host refuses a lower one than it has seen. Lease and
-journal know the last epoch; hosts may know a higher one, because a process that finds no API
-draws one up to `DRAWN` above what it knows. But a file on a host is no proof: whoever may write it
-could make the epoch as high as he likes, for good, since it never falls.
+Each pawl process uses a higher epoch than the last, and hosts reject lower ones. The Lease and the
+journal store the last epoch. A host may have seen a higher one, because a process that cannot reach
+the API picks a random epoch up to `DRAWN` above the last known one. One host's value is not trusted
+beyond that: anyone who can write its epoch file could otherwise exhaust the epochs permanently.
 """
 
 from __future__ import annotations
@@ -11,25 +11,25 @@ from __future__ import annotations
 from collections.abc import Collection
 
 DRAWN = 1 << 16
-"""Epochs of which one is drawn where no Lease tells the next: two who begin together, and cannot
-see each other, have different ones, and the hosts admit the higher."""
+"""The range of the random increment that is used when the Lease is unavailable. Two processes that
+start at the same time get different epochs, and the hosts admit only the higher one."""
 REACH = 2 * DRAWN
-"""How far above what Lease, journal and most hosts know a single host is believed: two processes
-one after the other that found no API."""
+"""How far one host's epoch may exceed the epoch known from the Lease, the journal and most hosts.
+It allows for two consecutive processes that could not reach the API."""
 LAST = (1 << 31) - 1
 """leaseTransitions is an int32 (coordination.k8s.io/v1)."""
 
 
 def beyond(epoch: int, known: int) -> bool:
-    """Return whether an epoch is too far above the last known one to be a pawl process's."""
+    """Return whether an epoch is too far above the last known one to come from a pawl process."""
     return epoch > min(known + REACH, LAST)
 
 
 def highest(known: int, told: Collection[int]) -> int:
-    """Return the highest epoch in use; the next process takes a higher one.
+    """Return the highest plausible epoch, which the next process must exceed.
 
-    `known` comes from Lease and journal, `told` from the hosts. What most hosts report is believed
-    too, because Lease and journal may both be lost.
+    `known` comes from the Lease and the journal, and `told` from the hosts. An epoch that a
+    majority of hosts reports is also trusted, because the Lease and the journal can both be lost.
     """
     possible = sorted(e for e in told if e <= LAST)
     agreed = possible[(len(possible) - 1) // 2] if 2 * len(possible) > len(told) else 0

@@ -1,8 +1,9 @@
-"""etcd's flags as the next start of a member is to have them.
+"""Compute the flags for the next start of an etcd member.
 
-From 3.6 on each `--experimental-` flag has another name or a feature gate, and 3.7 knows these
-alone. kubeadm before 1.34 wrote two of the old ones. The tables are what `etcd --help` of 3.6 says
-("Use '...' instead"); tests/conformance/test_etcd_takes_flags.py compares them with the programs.
+etcd 3.6 replaces each `--experimental-` flag with a new name or a feature gate, and 3.7 removes the
+old flags. kubeadm before 1.34 sets two of them. The tables come from the deprecation notes in `etcd
+--help` of 3.6, and tests/conformance/test_etcd_takes_flags.py checks them against the real
+binaries.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ GATED = {
     "stop-grpc-service-on-defrag": "StopGRPCServiceOnDefrag",
     "txn-mode-write-with-shared-buffer": "TxnModeWriteWithSharedBuffer",
 }
-"""The flags that became feature gates, named without `OLD`."""
+"""Maps the flags that became feature gates, without their prefix, to the gate names."""
 RENAMED = frozenset(
     {
         "bootstrap-defrag-threshold-megabytes",
@@ -45,9 +46,9 @@ RENAMED = frozenset(
         "watch-progress-notify-interval",
     }
 )
-"""The flags that only lost `OLD`."""
+"""The flags whose new name is the old name without the prefix."""
 BOTH = Minor(3, 6)
-"""The one minor that takes the old flags and the new ones."""
+"""The only minor version that accepts both the old and the new flags."""
 LIST, STATE = "--initial-cluster", "--initial-cluster-state"
 _URLS = (
     "--listen-client-urls",
@@ -58,9 +59,10 @@ _URLS = (
 
 
 def taken_by(version: str, in_use: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the flags with what a release has in place of those that it does not know.
+    """Return the flags translated to the names that this etcd version accepts.
 
-    All stay as they are where one could not be written to a unit's file again."""
+    The flags are returned unchanged if any of them cannot be written safely to a systemd unit.
+    """
     minor = minor_of(version)
     if minor is None or minor == BOTH or not all(map(plain, in_use)):
         return in_use
@@ -68,7 +70,7 @@ def taken_by(version: str, in_use: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def with_new_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the flags with what 3.7 has in place of the old ones."""
+    """Replace the experimental flags with their etcd 3.7 equivalents."""
     result = in_use
     for flag in in_use:
         name, _, value = flag.partition("=")
@@ -78,8 +80,8 @@ def with_new_names(in_use: tuple[str, ...]) -> tuple[str, ...]:
         if bare in RENAMED:
             result = tuple(f"--{f.removeprefix(OLD)}" if f == flag else f for f in result)
         elif gate := GATED.get(bare):
-            said = value_of(result, GATES)
-            gates = f"{said},{gate}" if said else gate
+            existing = value_of(result, GATES)
+            gates = f"{existing},{gate}" if existing else gate
             result = with_flag(without_flag(result, name), GATES, f"{gates}={value or 'true'}")
     return result
 
@@ -91,32 +93,37 @@ def _with_old(in_use: tuple[str, ...]) -> tuple[str, ...]:
     )
     flag_of = {gate: name for name, gate in GATED.items()}
     gates = (value_of(in_use, GATES) or "").split(",")
-    left = [g for g in gates if g and g.partition("=")[0] not in flag_of]
-    if len(left) == len(gates):
+    remaining = [g for g in gates if g and g.partition("=")[0] not in flag_of]
+    if len(remaining) == len(gates):
         return result
-    result = with_flag(result, GATES, ",".join(left)) if left else without_flag(result, GATES)
-    old = (g.partition("=") for g in gates if g not in left)
+    result = (
+        with_flag(result, GATES, ",".join(remaining)) if remaining else without_flag(result, GATES)
+    )
+    old = (g.partition("=") for g in gates if g not in remaining)
     return (*result, *(f"{OLD}{flag_of[gate]}={value}" for gate, _, value in old if gate))
 
 
 def lacking(in_use: Sequence[str], members: Sequence[EtcdMember]) -> tuple[str, ...]:
-    """Return the members that `--initial-cluster` does not name; none where there is no such flag.
+    """Return the members that `--initial-cluster` omits, or () if the flag is not set.
 
-    etcd reads it only where it finds no data. A member that is named alone, as `kubeadm upgrade`
-    leaves it, then founds an empty cluster, and reports that it is healthy (seen with 3.6.14)."""
-    said = value_of(in_use, LIST)
-    named = set((said or "").split(","))
-    return tuple(m.name for m in members if said and not _entries(m) <= named)
+    etcd uses the flag only when it has no data. `kubeadm upgrade` lists only the local member, so a
+    member that loses its data bootstraps an empty cluster and reports healthy (seen with 3.6.14).
+    """
+    value = value_of(in_use, LIST)
+    named = set((value or "").split(","))
+    return tuple(m.name for m in members if value and not _entries(m) <= named)
 
 
 def naming_all(members: Sequence[EtcdMember], in_use: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the flags by which a member that finds no data ends, or gets the others'. They stay as
-    they are where the list has every member."""
+    """Set `--initial-cluster` so that a member without data cannot bootstrap a new cluster.
+
+    The flags are returned unchanged if they already list every member.
+    """
     known = all(m.name and m.peer_urls for m in members)
     if not known or not lacking(in_use, members) or not all(map(plain, in_use)):
         return in_use
-    everybody = ",".join(entry for m in members for entry in sorted(_entries(m)))
-    return with_flag(with_flag(in_use, LIST, everybody), STATE, "existing")
+    initial_cluster = ",".join(entry for m in members for entry in sorted(_entries(m)))
+    return with_flag(with_flag(in_use, LIST, initial_cluster), STATE, "existing")
 
 
 def _entries(member: EtcdMember) -> set[str]:
@@ -158,5 +165,5 @@ def for_validation(version: str, members: Sequence[EtcdMember], etcd: Installed)
 
 
 def as_before(version: str, before: tuple[str, ...], in_use: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the flags with which the older release goes on: those of `before` a step."""
+    """Return the flags for a rollback to `version`: those from before the step, if known."""
     return taken_by(version, before or in_use)

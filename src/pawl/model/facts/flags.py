@@ -1,7 +1,7 @@
-"""Command-line flags of a component, as a list of arguments.
+"""Parse and edit a component's command-line flags, represented as a list of arguments.
 
-Two lists of flags are equal when each flag has the same value, whatever the order; Go's flag
-packages read `-a b`, `--a b` and `--a=b` alike, of which pawl writes only the last.
+Two lists are equivalent if each flag has the same value, in any order. Go's flag packages treat `-a
+b`, `--a b` and `--a=b` the same; pawl always writes `--a=b`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _PLAIN = re.compile(r"[^\s\"'\\$`]+")
 
 
 def normal(arguments: Iterable[str]) -> tuple[str, ...]:
-    """Rewrite `--a b` and `-a b` as `--a=b`; return all arguments, others unchanged."""
+    """Rewrite `--a b` and `-a b` as `--a=b`, leaving other arguments unchanged."""
     result: list[str] = []
     for argument in arguments:
         if _FLAG.match(argument):
@@ -41,8 +41,11 @@ def normal(arguments: Iterable[str]) -> tuple[str, ...]:
 
 
 def plain(flag: str) -> bool:
-    """Return whether systemd passes on a flag in a variable as it stands there. It would split it
-    at white space, and read a quote, a backslash or a $ itself: pawl writes no such flag."""
+    """Return whether systemd passes the flag unchanged from an environment variable.
+
+    systemd splits at whitespace and interprets quotes, backslashes and $, so pawl never writes a
+    flag that contains them.
+    """
     return bool(_PLAIN.fullmatch(flag))
 
 
@@ -63,18 +66,18 @@ def value_of(flags: Iterable[str], name: str) -> str | None:
 
 
 def with_flag(flags: Iterable[str], name: str, value: str) -> tuple[str, ...]:
-    """Return the flags with `name=value`, in its old place or at the end."""
+    """Set `name=value`, keeping the flag's position or appending it."""
     listed = tuple(flags)
-    wanted = f"{name}={value}"
+    flag = f"{name}={value}"
     if value_of(listed, name) is None:
-        return (*listed, wanted)
+        return (*listed, flag)
     place = next(i for i, f in enumerate(listed) if name_of(f) == name)
     kept = [f for i, f in enumerate(listed) if name_of(f) != name or i == place]
-    return tuple(wanted if name_of(f) == name else f for f in kept)
+    return tuple(flag if name_of(f) == name else f for f in kept)
 
 
 def with_absent(flags: Iterable[str], more: Iterable[str]) -> tuple[str, ...]:
-    """Return the flags, with those of `more` that they do not set yet."""
+    """Append those flags from `more` that are not already set."""
     listed = tuple(flags)
     return (*listed, *(f for f in normal(more) if value_of(listed, name_of(f)) is None))
 
@@ -117,25 +120,28 @@ def _is_for_kube(entry: str) -> bool:
 
 
 def same(one: Iterable[str], other: Iterable[str]) -> bool:
-    """Return whether both lists mean the same in any order."""
+    """Return whether two flag lists are equivalent, ignoring order and syntax."""
     return sorted(normal(one)) == sorted(normal(other))
 
 
 def difference(before: Iterable[str], after: Iterable[str]) -> str:
-    """Return in words what changes from one list to the other: "--a=2, without --b"."""
+    """Describe the changes between two flag lists, for example "--a=2, without --b"."""
     old, new = normal(before), normal(after)
     names = {name_of(f) for f in new}
-    gone = dict.fromkeys(n for f in old if (n := name_of(f)) not in names)
-    return ", ".join([*(f for f in new if f not in old), *(f"without {name}" for name in gone)])
+    removed = dict.fromkeys(n for f in old if (n := name_of(f)) not in names)
+    return ", ".join([*(f for f in new if f not in old), *(f"without {name}" for name in removed)])
 
 
 LONGEST = 1 << 16
-"""Letters of a command line; those of Kubernetes' components have a few thousand."""
+"""The limit in characters. Command lines of Kubernetes components have a few thousand."""
 
 
 def split(text: str) -> list[str]:
-    """Return the words of a text as a shell reads them. Raises ValueError where a quote stays open,
-    and beyond `LONGEST`: the time that this takes grows with the square of a word's length."""
+    """Split a command line into arguments as a shell does.
+
+    Raises `ValueError` for an unclosed quote, or if the text exceeds `LONGEST`, because the parsing
+    time is quadratic in the length of an argument.
+    """
     if len(text) > LONGEST:
-        raise ValueError(f"it has more than {LONGEST:,} letters")
+        raise ValueError(f"it has more than {LONGEST:,} characters")
     return shlex.split(text)

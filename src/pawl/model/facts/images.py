@@ -1,4 +1,4 @@
-"""Names of container images: the registry, and which release a tag names."""
+"""Parse container image references and derive the reference for another version."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from pawl.model.errors import StepFailed
 from pawl.model.version import reported
 
 REVISION = "-0"
-"""What etcd's images have behind the version, as in registry.k8s.io/etcd:3.6.8-0: the build of the
-image, which is 0 for all that kubeadm names since 1.20 (cmd/kubeadm/app/constants)."""
+"""The build revision in etcd image tags, as in registry.k8s.io/etcd:3.6.8-0. It is 0 for all images
+that kubeadm has used since 1.20 (cmd/kubeadm/app/constants)."""
 _TAG = re.compile(
     r"(?P<name>[A-Za-z0-9][^@\s]*):(?P<tag>[\w][\w.-]{0,127})(?:@[a-z0-9]+:[0-9a-f]+)?"
 )
@@ -17,7 +17,7 @@ _REVISION = re.compile(r"(\d+\.\d+\.\d+)-\d+")
 
 
 def version_of(image: str) -> str:
-    """Return the release that a tag names: "1.36.0" of v1.36.0, "3.6.8" of 3.6.8-0; or ""."""
+    """Return the version in an image tag ("1.36.0" for v1.36.0, "3.6.8" for 3.6.8-0), or ""."""
     found = _TAG.fullmatch(image)
     if found is None:
         return ""
@@ -27,20 +27,23 @@ def version_of(image: str) -> str:
 
 
 def image_of(image: str, version: str) -> str:
-    """Return the image of another release: same registry, same name, same form of tag. A digest
-    behind the tag is that of the old release, and goes; the plan pins the programs themselves.
+    """Return the reference for another version, with the same registry, name and tag format.
 
-    Raises `StepFailed` for an image that is named by its digest alone.
+    Any digest is dropped, because it belongs to the old version. The plan pins the checksums of the
+    binaries instead.
+
+    Raises:
+        StepFailed: The reference has a digest but no tag.
     """
     found = _TAG.fullmatch(image)
     if found is None:
         raise StepFailed(
-            f"the image {image} is named by a digest, so the one of {version} is not known: name "
-            "a tag in the manifest."
+            f"the image {image} has only a digest, so pawl cannot derive the image of {version}. "
+            "Add a tag in the manifest."
         )
-    before = "v" if found["tag"].startswith("v") else ""
-    behind = REVISION if _REVISION.fullmatch(found["tag"]) else ""
-    return f"{found['name']}:{before}{version}{behind}"
+    prefix = "v" if found["tag"].startswith("v") else ""
+    suffix = REVISION if _REVISION.fullmatch(found["tag"]) else ""
+    return f"{found['name']}:{prefix}{version}{suffix}"
 
 
 def is_image_name(text: str) -> bool:
@@ -54,11 +57,11 @@ def short_name(image: str) -> str:
 
 
 def digest_of(image: str) -> str:
-    """Return the digest in a name such as "etcd:3.6.8-0@sha256:…", "" where it has none."""
+    """Return the digest of a reference such as "etcd:3.6.8-0@sha256:…", or "" if it has none."""
     return image.partition("@")[2]
 
 
 def registry_of(image: str) -> str:
-    """Return the registry from which an image is pulled: Docker Hub's where its name has none."""
+    """Return the registry of an image, which defaults to Docker Hub."""
     host = image.partition("/")[0]
     return host if "/" in image and ("." in host or ":" in host) else "docker.io"

@@ -1,7 +1,7 @@
-"""The marks that pawl leaves in a cluster, so that everybody can see whose they are.
+"""The taints, labels and annotations with which pawl marks its temporary changes.
 
-Each is given back when the work is done, failed or was aborted. A mark of somebody else is never
-touched.
+pawl removes each marker when the run completes, fails or is aborted. It never changes markers that
+belong to other tools.
 """
 
 from __future__ import annotations
@@ -12,33 +12,33 @@ from pawl.model.facts.cluster import ClusterState, Node, Taint
 from pawl.model.version import Version
 
 OWNER_PREFIX = "pawl:"
-"""`Node.cordoned_by` of a cordon that pawl set is this and the run's id."""
+"""For a node that pawl cordoned, `Node.cordoned_by` is this prefix followed by the run ID."""
 
 CORDON = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
-"""What Kubernetes itself puts on a node that is cordoned."""
+"""The taint that Kubernetes adds to a cordoned node."""
 
 CLOSED = Taint(key="pawl/closed", value="upgrade", effect="NoSchedule")
-"""On every old node of a pool that is being replaced: no pod shall land there twice."""
+"""Added to every old node of a pool that is being replaced, so that no pod has to move twice."""
 
 LEAVING = Taint(key="ToBeDeletedByClusterAutoscaler", value="pawl", effect="NoSchedule")
-"""On a node whose machine is about to go. kube-proxy's health port answers 503 while a node has a
-taint of this key (KEP-3836), so load balancers stop sending there before the machine is gone; the
-value tells it from the autoscaler's own, which is a time."""
+"""Added to a node whose machine is about to be deleted. kube-proxy's health check returns 503 on a
+node with this taint key (KEP-3836), so load balancers stop sending traffic to it. The value
+distinguishes it from the Cluster Autoscaler's taint, whose value is a timestamp."""
 
 RELEASED = "pawl.dev/released"
-"""Label on a pod that was taken out of its ReplicaSet so that its successor is Ready before it
-goes; its value is the pod's template hash, which gives it back."""
+"""The label on a pod that pawl detached from its ReplicaSet, so that its replacement is Ready
+before it is evicted. The value is the pod template hash, which is needed to reattach it."""
 RELEASED_BY = "pawl.dev/released-by"
 RELEASED_FROM = "pawl.dev/released-from"
-"""Annotations beside it: whose release it is, and the ReplicaSet's "Kind/name"."""
+"""The annotations on a detached pod: the responsible run, and the ReplicaSet's "Kind/name"."""
 
 TEMPORARY_CHANGE = "pawl.dev/temporary-change"
-"""Label on what is loosened for the time of a move: a Deployment or StatefulSet with one replica
-more ("scale") or in a restart that pawl has begun ("restart"), a budget that lets sick pods go
-("always-allow"), and the pod that is to go when the replica is taken back ("victim")."""
+"""The label on an object that pawl changes temporarily while it moves pods. Its values are "scale"
+(one extra replica), "restart" (a rolling restart), "always-allow" (a PDB that allows evicting
+unhealthy pods) and "victim" (the pod to delete when the extra replica is removed)."""
 TEMPORARY_CHANGE_BY = "pawl.dev/temporary-change-by"
 TEMPORARY_CHANGE_WAS = "pawl.dev/temporary-change-was"
-"""Labels beside it: the run whose it is, and what stood there before."""
+"""The labels that record the responsible run and the previous value."""
 VICTIM = "victim"
 
 _GENERATION = re.compile(r"-v1\d{3,}$")
@@ -55,39 +55,40 @@ def closed(node: Node) -> bool:
 
 
 def leaving(node: Node) -> bool:
-    """Return whether pawl has told load balancers that the node will be removed."""
+    """Return whether pawl has tainted the node to remove it from Service load balancers."""
     return any(t.key == LEAVING.key and t.value == LEAVING.value for t in node.taints)
 
 
 def marked(node: Node) -> bool:
-    """Return whether the node carries any taint by pawl."""
+    """Return whether the node has any of pawl's taints."""
     return closed(node) or leaving(node)
 
 
 def touched(node: Node) -> bool:
-    """Return whether pawl keeps pods off the node, by a taint or a cordon."""
+    """Return whether pawl has tainted or cordoned the node."""
     return marked(node) or ours(node)
 
 
 def taken_off(node: Node) -> dict[str, object]:
-    """Return what changes in the node's facts when pawl's taints and cordon are taken off."""
-    given_back: dict[str, object] = {"unschedulable": False, "cordoned_by": ""}
+    """Return the field values of the node after pawl's taints and cordon are removed."""
+    uncordoned: dict[str, object] = {"unschedulable": False, "cordoned_by": ""}
     rest = tuple(t for t in node.taints if t.key != CLOSED.key and t != LEAVING)
-    return {"taints": rest, **(given_back if ours(node) else {})}
+    return {"taints": rest, **(uncordoned if ours(node) else {})}
 
 
 def successor(name: str, version: str) -> str:
     """Return the name of the machine that replaces `name` at `version`.
 
-    worker-1 becomes worker-1-v1370, and that becomes worker-1-v1380. The name is the same each time
-    the plan is made, so a crash never leads to a second machine for the same work.
+    worker-1 becomes worker-1-v1370, which later becomes worker-1-v1380. The name is deterministic,
+    so planning again after a crash never creates a second replacement.
     """
     v = Version.parse(version)
     return f"{_GENERATION.sub('', name)}-v{v.major}{v.minor}{v.patch}"
 
 
 def base(name: str) -> str:
-    """Return the name without the suffix that `successor` appends. It proves no ownership."""
+    """Return the name without the suffix that `successor` appends. A name never proves
+    ownership."""
     return _GENERATION.sub("", name)
 
 

@@ -1,8 +1,8 @@
-"""What stops together on a control plane whose components are static pods (kubeadm).
+"""Components that stop together on a kubeadm control plane node with stacked etcd.
 
-An API server there asks the etcd member beside it and no other, so it cannot serve while that
-member is down. And a kubelet of another minor starts every static pod anew: the pod's UID is a hash
-over fields that change with the minor (pkg/kubelet/config/common.go, kubernetes#116080).
+The API server uses only the local etcd member, so it cannot serve while that member is down. A
+kubelet of a new minor version also restarts every static pod, because a pod's UID is a hash of
+fields that change between minor versions (pkg/kubelet/config/common.go, kubernetes#116080).
 """
 
 from __future__ import annotations
@@ -14,15 +14,17 @@ from pawl.model.settings.layout import STATIC_PODS
 
 
 def asks_only(member: EtcdMember, state: ClusterState) -> bool:
-    """Return whether the API server on the member's host has this member alone in
-    --etcd-servers, so that both are out of service together."""
+    """Return whether this member is the only --etcd-servers entry of the API server on its host.
+
+    Stopping the member then also takes that API server out of service.
+    """
     in_use = state.installed(member.host, "kube-apiserver").flags
-    told = (flags.value_of(in_use, "--etcd-servers") or "").split(",")
-    hosts = {host_and_port(url)[0] for url in told if url}
+    endpoints = (flags.value_of(in_use, "--etcd-servers") or "").split(",")
+    hosts = {host_and_port(url)[0] for url in endpoints if url}
     host = state.host(member.host)
     return bool(hosts) and hosts <= {*LOOPBACK, host.address if host else ""}
 
 
 def pods_of(host: str, state: ClusterState) -> tuple[str, ...]:
-    """Return the static pods of a host, each after those that it needs."""
+    """Return the static pods of a host in dependency order."""
     return tuple(c for c in STATIC_PODS if state.installed(host, c).pod)

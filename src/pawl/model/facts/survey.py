@@ -1,4 +1,4 @@
-"""What is seen of a cluster before there is a pawl.yaml: by its API, and on its hosts over SSH."""
+"""The data that `pawl init` collects from the Kubernetes API and over SSH to write a pawl.yaml."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pawl.model.facts.flags import value_of
 
 
 class NodeSeen(Fact, frozen=True, kw_only=True):
-    """A node as the API has it. `marks`: its labels and annotations."""
+    """A node as the API reports it. `marks` holds its labels and annotations."""
 
     name: str
     address: str
@@ -21,8 +21,11 @@ class NodeSeen(Fact, frozen=True, kw_only=True):
 
 
 class ApiSeen(Fact, frozen=True, kw_only=True):
-    """What the API tells. `servers` are the addresses that API servers announce, as host:port;
-    `common` is kubeadm's controlPlaneEndpoint, "" where there is none."""
+    """The data from the Kubernetes API.
+
+    `servers` are the host:port addresses that the API servers advertise. `common` is kubeadm's
+    controlPlaneEndpoint, or "" if it is not set.
+    """
 
     nodes: tuple[NodeSeen, ...] = ()
     servers: tuple[str, ...] = ()
@@ -30,11 +33,14 @@ class ApiSeen(Fact, frozen=True, kw_only=True):
 
 
 class ProgramSeen(Fact, frozen=True, kw_only=True):
-    """A component that runs on a host: as a systemd unit, or as a static pod (`unit` is "").
+    """A component that runs on a host, as a systemd unit or as a static pod (`unit` is "").
 
-    `start` is the unit's ExecStart as words, `files` are its environment files. `flags` are those
-    in use. `read_only`: it lies where nobody can put another file. `settings`: those of etcd, from
-    all of its sources.
+    Attributes:
+        start: The arguments of the unit's ExecStart.
+        files: The unit's environment files.
+        flags: The flags in use.
+        read_only: Whether the binary is on a read-only file system.
+        settings: For etcd, its settings from all sources.
     """
 
     component: str
@@ -46,18 +52,24 @@ class ProgramSeen(Fact, frozen=True, kw_only=True):
     settings: EtcdSettings | None = None
 
     def flag(self, name: str) -> str:
-        """Return a flag's value, "" where it has none."""
+        """Return the value of a flag, or "" if it has none."""
         if self.settings and self.settings.given:
             return self.settings.value(name)
         return value_of(self.flags, name) or ""
 
 
 class HostSeen(Fact, frozen=True, kw_only=True):
-    """A host that let pawl in. `addresses` are all that it has at the moment; `manifests` is the
-    kubelet's directory of static pods, and `asks` where it reaches the API; `balancer` is HAProxy's
-    configuration as far as it names sockets, sections and servers, where HAProxy runs. `mover` is
-    what may give the host an address that others have too: a unit, or a static pod's manifest.
-    `rpm`: its kubelet came in an RPM package; `loose`: no package has its file."""
+    """A host that pawl could log in to.
+
+    Attributes:
+        addresses: All current IP addresses of the host.
+        manifests: The kubelet's static pod directory.
+        asks: The API server URL that the kubelet uses.
+        mover: The unit or static pod manifest that may manage a virtual IP address on this host.
+        balancer: The socket, section and server lines of HAProxy's configuration, if it runs here.
+        rpm: Whether the kubelet was installed from an RPM package.
+        loose: Whether the kubelet binary belongs to no package.
+    """
 
     name: str
     addresses: tuple[str, ...] = ()
@@ -72,14 +84,17 @@ class HostSeen(Fact, frozen=True, kw_only=True):
     loose: bool = False
 
     def of(self, component: str) -> ProgramSeen | None:
-        """Return the component as it runs here; None where it does not."""
+        """Return the component if it runs on this host, and otherwise None."""
         return next((p for p in self.programs if p.component == component), None)
 
 
 class Survey(Fact, frozen=True, kw_only=True):
-    """Everything seen. `hosts` has them by the address at which they were asked; who did not answer
-    is in `silent` with the reason. `endpoint` is the kubeconfig's server, and `endpoint_addresses`
-    what its name resolves to."""
+    """The complete result of the survey.
+
+    `hosts` is keyed by the address that pawl connected to, and `silent` maps each unreachable
+    address to the error. `endpoint` is the kubeconfig's server, and `endpoint_addresses` are the
+    addresses that its name resolves to.
+    """
 
     cluster: str
     endpoint: str
