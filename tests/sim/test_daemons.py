@@ -72,7 +72,7 @@ async def test_one_that_is_ready_everywhere_else_pauses_the_run_and_nothing_has_
     ended = await drive(cluster, plan)
     assert ended.outcome == "paused"
     (pod,) = [p for p in cluster.world.pods.pods.values() if p.ready_at == float("inf")]
-    assert f"pod kube-system/{pod.name} on {pod.node} is not Ready; 3 of 3 elsewhere" in ended.why
+    assert f"pod kube-system/{pod.name} on {pod.node} is not Ready; 3 of 3 pods" in ended.why
     assert f"for {DEADLINE:.0f} s" in ended.why
     assert "pawl resume" in ended.why
     assert moved(cluster) == []

@@ -47,7 +47,10 @@ def test_how_it_does_elsewhere_is_counted_on_ready_nodes_that_are_not_new_too() 
     away = pod(cni, "lost", ready=False)
     (lack,) = lacking(facts(cni, pods=[here, pod(cni, "a"), beside, away]), "new")
     assert (lack.ready, lack.others) == (1, 2)
-    assert "pod ns/cni-new on new is not Ready (CrashLoopBackOff); 1 of 2 elsewhere" in str(lack)
+    assert (
+        "pod ns/cni-new on new is not Ready (CrashLoopBackOff); 1 of 2 pods on other nodes"
+        in str(lack)
+    )
     (lack,) = lacking(facts(cni, pods=[here, pod(cni, "a"), beside]), "new", apart=("b",))
     assert lack.only_here
     (lack,) = lacking(facts(cni, pods=[here, beside]), "new")
