@@ -58,7 +58,7 @@ def api_server(d: Path) -> Iterator[Api]:
              "--service-account-issuer=https://kubernetes.default.svc",
              f"--service-account-key-file={key}", f"--service-account-signing-key-file={key}",
              "--service-cluster-ip-range=198.18.128.0/24", f"--cert-dir={d}",
-             "--disable-admission-plugins=ServiceAccount"],
+             "--disable-admission-plugins=ServiceAccount", "--allow-privileged=true"],
             stderr=(d / "apiserver.log").open("wb"),
         ),
     ]  # fmt: skip

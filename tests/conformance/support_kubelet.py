@@ -3,7 +3,8 @@ lies in the kubelet's directory, and an image holds a program that names its tag
 kube-system is somebody else's pod, whose container has the same name.
 
 Beside `crictl` a test may write "build", of which the images there are from then on, and "removed",
-after which they are gone until somebody pulls them."""
+after which they are gone until somebody pulls them. If "images" exists, it lists the only images
+that the host has."""
 
 from __future__ import annotations
 
@@ -47,10 +48,14 @@ imagefsinfo*) echo '{"mountpoint": "/var/lib/containerd/io.containerd.snapshotte
 inspecti*)
 	[ ! -e "$here/removed" ] || exit 1
 	for image; do :; done
+	[ ! -e "$here/images" ] || grep -qxF -- "$image" "$here/images" || exit 1
 	echo "sha256:$(cat "$here/build" 2>/dev/null)$image"
 	;;
 inspect*) echo 1 ;;
-pull*) rm -f "$here/removed" ;;
+pull*)
+	rm -f "$here/removed"
+	[ ! -e "$here/images" ] || echo "$2" >>"$here/images"
+	;;
 esac
 """
 CTR = """\
@@ -85,7 +90,7 @@ spec:
 def kubelet(ssh: SshConfig, manifests: Path, version: str) -> None:
     """Give the host of this `SshConfig` a kubelet that runs etcd of that version."""
     programs = Path(ssh.key).parent / "sshd-bin"
-    for name in ("build", "removed"):
+    for name in ("build", "removed", "images"):
         (programs / name).unlink(missing_ok=True)
     for name, text in (("crictl", CRICTL), ("ctr", CTR)):
         (programs / name).write_text(text)

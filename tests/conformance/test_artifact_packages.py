@@ -16,10 +16,11 @@ import pytest
 from pawl.adapters.artifacts.catalog import Platform
 from pawl.adapters.artifacts.factory import artifact_store
 from pawl.adapters.artifacts.local import Known
-from pawl.adapters.artifacts.packages import openpgp, rpmindex
+from pawl.adapters.artifacts.packages import aptindex, openpgp, rpmindex
 from pawl.compat.knowledge.checksums import published
 from pawl.model.errors import ArtifactError
 from pawl.model.settings.artifacts import LAB_ARTIFACTS, ArtifactsConfig
+from pawl.model.version import Version
 from pawl.ports.artifacts import Artifact
 from support_packages import NAMES, index, publish_packages, stand_in_checksums
 from support_releases import Quiet, closed_port, program, release_place, serving
@@ -336,6 +337,14 @@ def test_binary_that_differs_from_upstream_needs_explicit_trust(
 @pytest.mark.parametrize("encoding", ["x9", "big5"])
 def test_rpm_index_in_an_unsupported_encoding_lists_nothing(encoding: str) -> None:
     assert rpmindex.primary(f'<?xml version="1.0" encoding="{encoding}"?><a/>'.encode()) is None
+
+
+def test_file_names_of_the_retired_repositories_are_recognized() -> None:
+    (deb,) = aptindex.named(["kubelet_1.24.3-00_amd64.deb"], {})
+    (rpm,) = rpmindex.named([f"{'0f' * 32}-kubelet-1.24.3-0.x86_64.rpm"], {})
+    for package in (deb, rpm):
+        assert (package.name, package.architecture) == ("kubelet", "amd64")
+        assert aptindex.newest([package], Version.parse("1.24.3")) == package
 
 
 def test_a_key_asks_for_a_signature(

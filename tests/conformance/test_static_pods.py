@@ -154,6 +154,29 @@ async def test_no_pod_starts_from_an_image_that_was_changed_at_the_last_moment(
     assert manifest.exists()
 
 
+async def test_upgrade_leaves_the_frozen_registry_and_rollback_needs_no_pull(
+    connections: Connections, layout: LayoutConfig, server: SshConfig, tmp_path: Path
+) -> None:
+    old, new = "k8s.gcr.io/etcd:3.6.14-0", "registry.k8s.io/etcd:3.7.0-0"
+    present, manifest = (
+        Path(server.key).parent / "sshd-bin/images",
+        tmp_path / "manifests/etcd.yaml",
+    )
+    present.write_text(f"{old}\n")
+    manifest.write_text(manifest.read_text().replace("registry.k8s.io", "k8s.gcr.io"))
+    digest = hashlib.sha256(b"#!/bin/sh\necho etcd Version: 3.6.14\n").hexdigest()
+    previous = replace(RELEASE, version="3.6.14", files={"etcd": digest})
+    for release, image in ((RELEASE, new), (previous, old)):
+        pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
+        files = [StagedFile(name="etcd", path=None, sha256=release.files["etcd"])]
+        await pods.stage("h1", "etcd", release.version, files, 1)
+        await pods.stop("h1", "etcd", 5.0, 1)
+        await pods.switch("h1", release, 1)
+        await pods.start("h1", "etcd", 1)
+        assert f"image: {image}\n" in manifest.read_text()
+    assert present.read_text().split() == [old, new]
+
+
 async def test_an_image_of_other_bytes_that_lies_there_is_pulled_anew(
     connections: Connections, layout: LayoutConfig, server: SshConfig
 ) -> None:

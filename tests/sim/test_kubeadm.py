@@ -157,13 +157,6 @@ def test_a_node_that_kubeadm_refuses_takes_pods_again(node: str) -> None:
 
 
 @virtual
-async def test_a_kubeadm_that_cannot_leave_the_control_plane_out_is_refused() -> None:
-    cluster = SimCluster(kubeadm=True, elections=None, kubernetes="1.30.14")
-    with pytest.raises(Refused, match=r"1\.32 is the first that can"):
-        planned(cluster, Target(kubernetes="1.31.14"))
-
-
-@virtual
 async def test_a_kube_proxy_that_does_not_come_up_stops_the_run_before_the_workers() -> None:
     cluster = SimCluster(kubeadm=True, elections=None)
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")

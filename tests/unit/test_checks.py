@@ -110,6 +110,10 @@ def part(name: str, component: str, **changes: object) -> Callable[[], ClusterSt
     return lambda: edits.installed(cluster(), name, component, **changes)
 
 
+FROZEN_PROXY = AddOn(
+    workload="kube-system/DaemonSet/kube-proxy",
+    images=(("kube-proxy", "k8s.gcr.io/kube-proxy:v1.36.0"),),
+)
 NEWER_COREDNS = AddOn(
     workload="kube-system/Deployment/coredns", images=(("coredns", "coredns/coredns:1.15.0"),)
 )
@@ -368,6 +372,8 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("H018", B, part("cp-1", "kube-scheduler", pod=True, chosen=""), GOAL),
     ("H019", B, part("cp-1", "kube-scheduler", pod=True, pulls="tag"), GOAL),
     ("H031", B, host("worker-1", missing_tools=("flock",)), GOAL),
+    ("H032", B, lambda: cluster(kubernetes="1.23.17"), GOAL),
+    ("H033", W, of(add_ons=(FROZEN_PROXY,)), GOAL),
     ("H030", W, host("worker-1", missing_tools=("crictl",)), GOAL),
     ("C022", W, of(add_ons=(NEWER_COREDNS,)), GOAL),
     ("H015", W, host("worker-1", awaits_reboot=True), GOAL),

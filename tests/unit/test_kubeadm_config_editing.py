@@ -60,3 +60,8 @@ def test_invalid_configuration_is_not_rewritten(text: str) -> None:
 def test_unsafe_image_names_from_a_host_are_rejected(text: str) -> None:
     assert is_image_name("mirror.example:5000/coredns/coredns:v1.14.6")
     assert not is_image_name(text)
+
+
+def test_flags_are_added_to_the_map_of_v1beta2() -> None:
+    text = with_api_server_flags("apiVersion: kubeadm.k8s.io/v1beta2\n", ["--v=2"])
+    assert yaml.safe_load(text)["apiServer"] == {"extraArgs": {"v": "2"}}

@@ -359,6 +359,18 @@ def test_what_kubeadm_reads_in_the_middle_of_a_run_is_judged_without_a_scan_too(
     assert nothing.evidence.scan == ()
 
 
+@pytest.mark.parametrize(("current", "refused"), [("1.33.4", False), ("1.34.3", True)])
+def test_old_kubeadm_api_version_is_accepted_if_the_plan_converts_it(
+    current: str, refused: bool
+) -> None:
+    """From 1.33 the nodes pass through 1.36, whose kubeadm rewrites v1beta3 as v1beta4."""
+    state = cluster()
+    servers = tuple(replace(s, version=current, emulation_version=None) for s in state.api_servers)
+    session = Scripted(replace(state, api_servers=servers), kubeadm=KUBEADM.replace("4", "3"))
+    findings = found(session, scan="--no-scan").evidence.scan
+    assert [f.code for f in findings] == ["PAWL-S008"] * refused
+
+
 def test_a_scan_with_holes_makes_it_incomplete(tmp_path: Path) -> None:
     hole = Missed(where="live/secrets", why="forbidden")
     with pytest.raises(Refused, match="PAWL-S000 scan of live/secrets") as caught:

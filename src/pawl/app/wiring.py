@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from pawl.adapters.aws.api import Aws
     from pawl.adapters.config.schedule_files import ScheduleFiles
     from pawl.adapters.etcd.gateway import Gateway
-    from pawl.adapters.hosts import Connections, Inventory, SshHosts, StaticPods
+    from pawl.adapters.hosts import Connections, Inventory, SshHosts
     from pawl.adapters.kube import KubeClient
     from pawl.adapters.kube.list_cache import ListCache
     from pawl.adapters.machines.command import Terraform
@@ -217,22 +217,19 @@ class Session:
 
     @cached_property
     def runtime(self) -> Runtime:
-        from pawl.adapters.hosts import Units
+        from pawl.adapters.hosts import StaticPods, Units
 
-        units = (self.hosts, self.config.layout, self.config.policy.timeouts)
-        return self._static_pods or Units(*units)
-
-    @property
-    def kubeadm(self) -> Kubeadm | None:
-        return self._static_pods
+        kind = StaticPods if self.config.layout.kind == "kubeadm" else Units
+        return kind(self.hosts, self.config.layout, self.config.policy.timeouts)
 
     @cached_property
-    def _static_pods(self) -> StaticPods | None:
-        from pawl.adapters.hosts import StaticPods
+    def kubeadm(self) -> Kubeadm | None:
+        from pawl.adapters.kubeadm.port import LiveKubeadm
 
-        layout = self.config.layout
-        kubeadm = layout.kind == "kubeadm"
-        return StaticPods(self.hosts, layout, self.config.policy.timeouts) if kubeadm else None
+        layout, timeouts = self.config.layout, self.config.policy.timeouts
+        if layout.kind != "kubeadm":
+            return None
+        return LiveKubeadm(self.hosts, self.kube_client, layout, timeouts)
 
     async def readings(self) -> tuple[Reading, ...]:
         """Return what all hosts have in use, with the files that a binary may be tested with."""

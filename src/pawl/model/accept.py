@@ -38,6 +38,7 @@ than pawl can observe, and a workload's owner decides which pods and data may be
 UNUSED, EXPIRED = "PAWL-K004", "PAWL-K005"
 RELEASE_NOTE, UNKNOWN_TARGET = "PAWL-K001", "PAWL-K003"
 """These are accepted by an acknowledgement and by `--allow-untested`, not by waivers."""
+UNSUPPORTED_VERSION = "PAWL-H032"
 
 
 def is_waivable(code: str) -> bool:

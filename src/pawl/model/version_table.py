@@ -51,9 +51,10 @@ kubeadm/phases/uploadconfig)."""
 KUBEADM_MASTER_TAINT_REMOVED = Minor(1, 25)
 """Control plane nodes lose the node-role.kubernetes.io/master taint. Only kubeadm 1.25 removes it
 (`RemoveOldControlPlaneTaint` in kubeadm/phases/upgrade/postupgrade.go)."""
-KUBEADM_CLUSTER_ADMINS_SINCE = Minor(1, 29)
-"""Certificate renewal moves the API server's kubelet client certificate from system:masters to
-kubeadm:cluster-admins, which needs a ClusterRoleBinding (kubeadm/phases/certs/certlist.go)."""
+KUBEADM_CLUSTER_ADMINS_MIGRATION = Minor(1, 29)
+"""The only kubeadm whose certificate renewal moves the API server's kubelet client certificate from
+system:masters to kubeadm:cluster-admins, a group that needs a ClusterRoleBinding
+(`loadCertConfigMutators` in kubeadm/phases/certs/renewal/manager.go)."""
 KUBEADM_UPGRADE_PHASES_SINCE = Minor(1, 32)
 """`upgrade apply` has phases, and `upgrade node` has an addon phase
 (kubernetes/kubernetes#126032)."""

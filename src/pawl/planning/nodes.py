@@ -26,15 +26,12 @@ from pawl.model.actions import (
 from pawl.model.actions.gates import LAST, Guarded
 from pawl.model.facts import edits, marks, stacked
 from pawl.model.facts.cluster import CONTROL_PLANE_POOL, Node
-from pawl.model.version import Minor, Version, stays_ahead
+from pawl.model.version import Version, stays_ahead
 from pawl.planning import add_ons, api_stops
 from pawl.planning.draft import BEFORE_A_STOP, Draft
 from pawl.rules import skew
 from pawl.rules.versions import version_of
 
-LEAVES_OUT = Minor.parse("1.32")
-"""The first kubeadm whose `upgrade apply` can leave out what pawl does itself
-(kubernetes/kubernetes#126032)."""
 _DRAINED = "its pods move by the Eviction API, within their disruption budgets"
 
 
@@ -49,18 +46,6 @@ def plan_nodes(draft: Draft, target: Version) -> None:
             )
         return
     pools = sorted({draft.state.pool_of(n) for n in draft.state.nodes})
-    by_kubeadm = draft.config.layout.kind == "kubeadm"
-    if (
-        by_kubeadm
-        and target.minor_line < LEAVES_OUT
-        and any(_to_do(draft, p, target) for p in pools)
-    ):
-        draft.refuse(
-            f"kubeadm {target} cannot leave the control plane out of `kubeadm upgrade`, where pawl "
-            f"does that itself; {LEAVES_OUT} is the first that can. Until there use kubeadm alone, "
-            "watched by: pawl watch-upgrade."
-        )
-        return
     if draft.target.pool:
         if draft.target.pool not in pools:
             draft.refuse(

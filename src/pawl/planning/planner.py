@@ -88,8 +88,9 @@ def plan(
     )
     findings, used = accept.apply(checks.run(facts), tuple(waivers), iso_date(state.taken_at))
     blockers = [f for f in findings if f.refuses]
-    if unknown := [f.sentence() for f in blockers if f.code == accept.UNKNOWN_TARGET]:
-        raise Refused(unknown)  # the other results are incomplete for such a target
+    for code in (accept.UNSUPPORTED_VERSION, accept.UNKNOWN_TARGET):
+        if unsupported := [f.sentence() for f in blockers if f.code == code]:
+            raise Refused(unsupported)  # the other results are incomplete for such a version
     state = as_planned(state, as_of)  # only after the checks, which need the live facts
     draft = Draft(
         state=state,

@@ -114,7 +114,7 @@ class Kube(Protocol):
         ...
 
     async def tell_kubeadm(self, version: str) -> None:
-        """Set `kubernetesVersion` in kubeadm-config, if the current value is older."""
+        """Raise `kubernetesVersion` in kubeadm-config, and replace the frozen image registry."""
         ...
 
     async def cordon(self, node: str, owner: str) -> bool:

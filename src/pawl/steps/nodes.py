@@ -20,6 +20,7 @@ from pawl.model.plural import counted
 from pawl.model.settings.layout import WORKER
 from pawl.ports.machines import Image
 from pawl.ports.watch import Change, WatchedVolume
+from pawl.rules.kubeadm_migrations import MASTER_TAINT, has_obsolete_master_taint
 from pawl.steps import component, kubelet_restart, programs, startup
 from pawl.steps.daemonsets import daemons_ready
 from pawl.steps.etcd_replace import claim, provider
@@ -138,12 +139,11 @@ async def uncordon_after_failure(
 
 
 async def configure(ctx: Context, host: str, action: SwapNode) -> None:
-    """Run kubeadm's upgrade on the host, which writes what only kubeadm knows; where it refuses,
-    the node takes pods again.
+    """Run kubeadm's configuration phases on the host, and uncordon the node if they fail.
 
-    It changes no manifest, so it restarts nothing. It refuses a cluster whose configuration names a
-    release more than a minor before its own (`NormalizeKubernetesVersion`), and of several minors
-    pawl passes all but the last without it: so it is told what API servers run by now.
+    No manifest changes, so nothing restarts. kubeadm rejects a `kubernetesVersion` that is more
+    than one minor behind its own (`NormalizeKubernetesVersion`), and a plan does not run kubeadm
+    for every minor. So kubeadm-config is updated first.
     """
     kubeadm = ctx.tools.kubeadm
     if kubeadm is None or not action.kubeadm:
@@ -154,6 +154,9 @@ async def configure(ctx: Context, host: str, action: SwapNode) -> None:
         async with ctx.effect("kubeadm-upgrade", target) as epoch:
             await ctx.tools.kube.tell_kubeadm(action.target)
             await kubeadm.upgrade(host, action.kubeadm, release, epoch)
+        if has_obsolete_master_taint(ctx.state.node(action.node), action.target):
+            async with ctx.effect("remove-master-taint", action.node, on_host=False):
+                await ctx.tools.kube.untaint(action.node, MASTER_TAINT)
     except (Temporary, Unreachable):
         raise  # it is tried again
     except StepFailed:

@@ -17,7 +17,7 @@ umask 022
 LC_ALL=C
 export LC_ALL
 PATH=$PATH:/usr/local/bin:/opt/bin # where they are without packages, and `sudo` does not look everywhere
-unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY # kubeadm and kubectl ask the cluster's own API alone
+unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY # kubeadm only connects to the cluster's own API
 epoch_file=$1 epoch=$2 seconds=$3 window=$4 verb=$5
 shift 5
 stopped=$epoch_file.stopped drained=$epoch_file.drained
@@ -171,58 +171,6 @@ by_package() {
 	dpkg --set-selections <"$held"
 	rm -f -- "$held"
 	systemctl daemon-reload
-}
-
-in_cluster() { kubectl --kubeconfig=/etc/kubernetes/admin.conf --request-timeout=10s -n kube-system "$@"; }
-
-# beside_balancers: end kube-proxy's old pods on all control planes at once that no balancer of Services asks, as kubeadm
-# marks them. The DaemonSet makes new ones, and does the other nodes one at a time after them, marked so or not.
-beside_balancers() {
-	new=$(in_cluster get daemonset kube-proxy -o 'jsonpath={.metadata.annotations.deprecated\.daemonset\.template\.generation}')
-	[ -n "$new" ] || return 0
-	marks='node-role.kubernetes.io/control-plane,node.kubernetes.io/exclude-from-external-load-balancers'
-	for node in $(in_cluster get nodes -l "$marks" -o name); do
-		in_cluster delete pods -l "k8s-app=kube-proxy,pod-template-generation!=$new" \
-			--field-selector "spec.nodeName=${node#node/}" --wait=false
-	done
-}
-
-# without_old_flags FILE VERSION: take out of kubeadm's flags what kubelets refuse from 1.35 on. kubeadm does so in 1.35 alone,
-# which a node may pass by.
-without_old_flags() {
-	case $2 in 1.3[2-5].*) return ;; esac
-	! grep -qs -- --pod-infra-container-image= "$1" || {
-		sed 's/ *--pod-infra-container-image=[^ "]*//' "$1" >"$1.pawl"
-		install_file "$1" "$1.pawl"
-	}
-}
-
-# kept apply|node|coredns|kube-proxy KUBELET_CONFIG DIRECTORY: write what kubeadm would write over, as patches for it. Of a
-# node that is its kubelet's configuration: the cluster's own knows nothing of what was set on this host, by hand or with
-# patches, and the plan has judged what is there. Of an add-on, what people have set for its pods: CoreDNS has lost its
-# memory so, and a cluster its DNS (kubernetes/kubeadm#3033). A host may have no kubectl.
-kept() {
-	case $1 in
-	apply | node)
-		[ ! -s "$2" ] || {
-			printf '%s\n' '- op: replace' '  path: ""' '  value:'
-			sed '/^---/d; s/^/    /' "$2"
-		} >"$3/kubeletconfiguration+json.yaml"
-		return
-		;;
-	coredns) object=deployment ;;
-	kube-proxy) object=daemonset ;;
-	esac
-	command -v kubectl >/dev/null || return 0
-	wanted=''
-	for field in affinity nodeSelector tolerations topologySpreadConstraints 'containers[0].resources'; do
-		wanted="$wanted- op: add
-  path: /spec/template/spec/$(echo "$field" | sed 's,\[0\].,/0/,')
-  value: {.spec.template.spec.$field}
-"
-	done
-	in_cluster get "$object" "$1" -o "jsonpath=$wanted" >"$3/$(echo "$1$object" | tr -d -)+json.yaml" </dev/null ||
-		fail 75 "the API does not tell what $1 has"
 }
 
 # keep COMPONENT MANIFEST: copy a static pod's manifest to where a start takes it from, as a whole or not at all. A
@@ -459,34 +407,23 @@ package) # DIRECTORY PACKAGE...: SHA-256 list on stdin; compare, and install the
 	verify "$1"
 	by_package "$@"
 	;;
-kubeadm) # DIRECTORY apply|node|coredns|kube-proxy VERSION KUBELET_CONFIG: SHA-256 list on stdin; compare, and run
-	# kubeadm from there. What it says goes to a file, so that it ends well even when who called is gone.
-	verify "$1"
-	program=$1/kubeadm part=$2 version=$3 log=$epoch_file.kubeadm.log patches=$epoch_file.patches
-	rm -rf -- "$patches"
-	(umask 077 && mkdir -- "$patches")
-	kept "$part" "$4" "$patches"
-	without_old_flags "${4%/*}/kubeadm-flags.env" "$version"
-	# Left out are its preflight checks, which pawl has made and which would run a Job in the cluster; static
-	# pods, which pawl changes itself; add-ons, until every API server serves the new minor.
-	rest=--skip-phases=preflight,control-plane,addon
-	case $part in
-	apply) set -- apply --yes "v$version" "$rest" ;;
-	node) set -- node "$rest" ;;
-	coredns | kube-proxy) set -- node phase addon "$part" ;;
-	*) fail 64 "kubeadm upgrade $part is not for pawl" ;;
-	esac
-	case $part$version in kube-proxy1.3[2-6].*) ;; *) set -- "$@" "--patches=$patches" ;; esac # it takes none there yet
-	(umask 077 && "$program" upgrade "$@" >"$log" 2>&1 </dev/null) ||
-		fail 74 "kubeadm upgrade $1 did not succeed; $log there says: $(tail -n 5 -- "$log" | tr '\n' ' ')"
-	rm -rf -- "$patches"
-	# It leaves add-ons as they are where the API servers' images have different names, and calls that a success.
-	! left=$(sed -n '/^\[upgrade.addon\] Skipping.*\(because\|Not a\)/{p;q;}' "$log" | grep .) ||
-		fail 74 "kubeadm has left $part as it was: $left"
-	# kube-proxy has no readiness probe: its next pod would be replaced before a load balancer that asks each
-	# node's port 10256 has found the last one again. kubeadm writes the whole object, so this comes after it.
-	[ "$part" != kube-proxy ] ||
-		{ in_cluster patch daemonset kube-proxy -p '{"spec":{"minReadySeconds":10}}' && beside_balancers; } >>"$log" 2>&1 </dev/null || true
+kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print its output. stdin has one "NAME BASE64" line
+	# for each file in its working directory, an empty line, and the SHA-256 list. The list is last, so that truncated
+	# input fails verification. The output goes to a file first, so that kubeadm survives a lost connection.
+	input=$(cat) binary=$1/kubeadm log=$epoch_file.kubeadm.log work=$epoch_file.kubeadm
+	printf '%s\n' "$input" | sed -n '/^$/,$ { /./p; }' | verify "$1"
+	shift
+	umask 077
+	rm -rf -- "$work"
+	mkdir -- "$work"
+	cd -- "$work"
+	printf '%s\n' "$input" | while read -r name content && [ -n "$name" ]; do
+		printf '%s\n' "$content" | base64 -d >"./${name##*/}"
+	done
+	"$binary" "$@" >"$log" 2>&1 </dev/null ||
+		fail 74 "kubeadm $* failed. The end of $log: $(tail -n 5 -- "$log" | tr '\n' ' ')"
+	rm -rf -- "$work"
+	cat -- "$log"
 	;;
 renew) # have the kubeadm that is installed renew every certificate that it has made for this host
 	command -v kubeadm >/dev/null || fail 78 "kubeadm is not installed there"

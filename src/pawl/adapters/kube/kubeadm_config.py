@@ -11,18 +11,22 @@ import yaml
 
 from pawl.adapters.yaml_file import demand_shallow
 from pawl.model.errors import StepFailed
+from pawl.model.facts.images import FROZEN_REGISTRY, REGISTRY
+from pawl.model.version import Minor, Version, reported
+from pawl.model.version_table import KUBEADM_CONFIG_APIS_REMOVED, KUBEADM_NEW_REGISTRY_SINCE
 
 _TAG = "tag:yaml.org,2002:"
+_IMAGE_FIELDS = ("apiVersion", "kind", "kubernetesVersion", "imageRepository", "dns")
 
 
 def with_api_server_flags(text: str, flags: Iterable[str]) -> str:
     """Return the configuration with `flags` ("--name=value") appended to `apiServer.extraArgs`.
 
-    A flag that is already configured keeps its value. `extraArgs` is a map in v1beta3 and a list
+    A flag that is already configured keeps its value. `extraArgs` is a map up to v1beta3 and a list
     in later versions. Raises `StepFailed` if the text is not a valid configuration.
     """
     root = _parse(text)
-    is_map = str(_child(root, "apiVersion", _string("")).value).endswith("/v1beta3")
+    is_map = str(_child(root, "apiVersion", _string("")).value).endswith(("/v1beta2", "/v1beta3"))
     empty = _mapping() if is_map else yaml.SequenceNode(f"{_TAG}seq", [])
     arguments = _child(_child(root, "apiServer", _mapping()), "extraArgs", empty)
     count = len(arguments.value)
@@ -36,20 +40,56 @@ def with_api_server_flags(text: str, flags: Iterable[str]) -> str:
     return text if len(arguments.value) == count else _serialize(root)
 
 
+def for_version(text: str, version: str) -> str:
+    """Return the configuration as the kubeadm of `version` needs it.
+
+    `kubernetesVersion` is raised to `version`, and the frozen image registry is replaced.
+    """
+    root, target = _parse(text), Version.parse(version)
+    before = _serialize(root)
+    named = _child(root, "kubernetesVersion", _string(""))
+    if (current := reported(named.value)) is None or Version.parse(current) < target:
+        named.value = f"v{version}"
+    if target >= KUBEADM_NEW_REGISTRY_SINCE:
+        for key, value in root.value:
+            if (key.value, value.value) == ("imageRepository", FROZEN_REGISTRY):
+                value.value = REGISTRY
+    after = _serialize(root)
+    return text if after == before else after
+
+
+def with_init_configuration(text: str, **fields: object) -> str:
+    """Return the configuration followed by an InitConfiguration of the same API version."""
+    root = _parse(text)
+    api_version = _child(root, "apiVersion", _string("")).value
+    node = {"apiVersion": api_version, "kind": "InitConfiguration", **fields}
+    return f"{_serialize(root)}---\n{yaml.safe_dump(node)}"
+
+
 def for_listing_images(text: str, version: str) -> str:
     """Return a `--config` file for `kubeadm config images list` at the given Kubernetes version.
 
-    The InitConfiguration only keeps kubeadm from looking for a default route and a node name.
+    If that kubeadm cannot read the stored API version, an earlier kubeadm of the same plan
+    converts it. Until then, only the fields that select images are passed. The InitConfiguration
+    keeps kubeadm from looking for a default route and a node name.
     """
-    root = _parse(text)
+    root = _parse(for_version(text, version))
     _child(root, "kubernetesVersion", _string("")).value = f"v{version}"
-    node = {
-        "apiVersion": _child(root, "apiVersion", _string("")).value,
-        "kind": "InitConfiguration",
-        "localAPIEndpoint": {"advertiseAddress": "192.0.2.1"},
-        "nodeRegistration": {"name": "unused"},
-    }
-    return f"{_serialize(root)}---\n{yaml.safe_dump(node)}"
+    api_version = _child(root, "apiVersion", _string(""))
+    group, _, stored = str(api_version.value).rpartition("/")
+    readable = [
+        api
+        for api, removed in KUBEADM_CONFIG_APIS_REMOVED.items()
+        if removed is None or Minor.parse(version) < removed
+    ]
+    if stored in KUBEADM_CONFIG_APIS_REMOVED and stored not in readable:
+        api_version.value = f"{group}/{readable[0]}"
+        root.value = [(key, value) for key, value in root.value if key.value in _IMAGE_FIELDS]
+    return with_init_configuration(
+        _serialize(root),
+        localAPIEndpoint={"advertiseAddress": "192.0.2.1"},
+        nodeRegistration={"name": "unused"},
+    )
 
 
 def _parse(text: str) -> yaml.Node:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from pawl.adapters.kube.client import KubeClient, KubeDenied, KubeRefused
-from pawl.adapters.kube.kubeadm_config import with_api_server_flags
+from pawl.adapters.kube.kubeadm_config import for_version, with_api_server_flags
 from pawl.adapters.kube.objects import (
     Anything,
     Attachment,
@@ -20,7 +20,6 @@ from pawl.adapters.kube.watch import LAST_WAIT, Tell, watch
 from pawl.model.errors import Temporary, Unreachable
 from pawl.model.facts.cluster import Taint
 from pawl.model.facts.marks import RELEASED, RELEASED_BY, RELEASED_FROM
-from pawl.model.version import Version, reported
 from pawl.ports.kube import Evicted, Pod, ReplicaStatus
 from pawl.workloads.kinds import PATHS
 from pawl.workloads.objects import BudgetPart, ConfigMapPart, NodePart
@@ -32,7 +31,6 @@ _SCALED = ("Deployment", "ReplicaSet", "StatefulSet")
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 KUBEADM = "ClusterConfiguration"
 """Where that ConfigMap holds the configuration of the cluster, as YAML."""
-_RELEASE = re.compile(r"^kubernetesVersion: *[\"']?(v?[^\"'\s]+).*$", re.MULTILINE)
 CONFLICTS = 5
 OVERLAPPING = "This pod has more than one PodDisruptionBudget"
 _BUDGET = re.compile(r"disruption budget (\S+) ")
@@ -219,10 +217,8 @@ class ApiKube:
     async def tell_kubeadm(self, version: str) -> None:
         read = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
         text = (read.data or {}).get(KUBEADM, "")
-        named = reported(found[1]) if (found := _RELEASE.search(text)) else None
-        if named is None or Version.parse(named) >= Version.parse(version):
-            return
-        await self._write_kubeadm_config(read, _RELEASE.sub(f"kubernetesVersion: v{version}", text))
+        if text and (changed := for_version(text, version)) != text:
+            await self._write_kubeadm_config(read, changed)
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
         read = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()

@@ -17,6 +17,8 @@ from pawl.compat.lint.object_info import ObjectInfo
 from pawl.compat.scan.rules import KUBEADM_CONFIG
 from pawl.model.facts.flags import value_of
 from pawl.model.findings import Finding, finding
+from pawl.model.version import Minor
+from pawl.rules import skew
 from pawl.rules.kubeadm_manifests import KubeadmConfig
 
 KIND = "ClusterConfiguration"
@@ -89,3 +91,14 @@ def judged(text: str, knowledge: Knowledge, minor: str) -> Iterator[LintFinding]
         subset = Node({key: node for key in OWN if (node := document.get(key))}, document.line)
         api, kind = subset.text("apiVersion"), subset.text("kind")
         yield from rule.findings(ObjectInfo(subset, KUBEADM_CONFIG, api, kind))
+
+
+def is_converted_in_time(found: LintFinding, current: Minor) -> bool:
+    """Return whether the plan itself resolves a finding about kubeadm-config's API version.
+
+    If the version skew policy makes the plan upgrade the nodes before that API version is removed,
+    the kubeadm of that step converts the configuration. `current` is the cluster's minor version.
+    """
+    if (found.rule, found.path) != ("configuration-removed", KUBEADM_CONFIG):
+        return False
+    return Minor.parse(found.minor) - current > skew.node_may_lag(current)

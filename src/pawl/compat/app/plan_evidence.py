@@ -203,6 +203,10 @@ class Look:
                 findings, unread = report.findings, plan_unread(report)
         except (StepFailed, Unreachable) as error:
             return (), (Unread(source="the API", why=str(error)),), None
+        if parsed_config and (span := skew.api_range(state)):
+            findings = tuple(
+                f for f in findings if not kubeadm_config.is_converted_in_time(f, span[0])
+            )
         findings = accept.mark(findings, self.lint_waivers, iso_date(state.taken_at))[0]
         return (*missing_config, *plan_findings(findings)), unread, parsed_config
 

@@ -13,7 +13,7 @@ from pawl.model.names import Name, VersionText, WorkloadName
 from pawl.model.version import Version
 
 EACH_NODE = 12.0
-"""The time to replace one pod: kube-proxy's minReadySeconds (see guard.sh) plus its startup."""
+"""The time to replace one pod: kube-proxy's minReadySeconds plus its startup."""
 
 
 def _rolls(workload: str, state: ClusterState) -> float:

@@ -10,6 +10,9 @@ from pawl.model.version import reported
 REVISION = "-0"
 """The build revision in etcd image tags, as in registry.k8s.io/etcd:3.6.8-0. It is 0 for all images
 that kubeadm has used since 1.20 (cmd/kubeadm/app/constants)."""
+REGISTRY, FROZEN_REGISTRY = "registry.k8s.io", "k8s.gcr.io"
+"""The Kubernetes image registry, and its predecessor, which has had no new images since April 2023
+(https://kubernetes.io/blog/2023/02/06/k8s-gcr-io-freeze-announcement/)."""
 _TAG = re.compile(
     r"(?P<name>[A-Za-z0-9][^@\s]*):(?P<tag>[\w][\w.-]{0,127})(?:@[a-z0-9]+:[0-9a-f]+)?"
 )
@@ -65,3 +68,8 @@ def registry_of(image: str) -> str:
     """Return the registry of an image, which defaults to Docker Hub."""
     host = image.partition("/")[0]
     return host if "/" in image and ("." in host or ":" in host) else "docker.io"
+
+
+def in_registry(image: str, registry: str) -> str:
+    """Return the name of the image in another registry. `image` must name its registry."""
+    return f"{registry}/{image.partition('/')[2]}"

@@ -26,6 +26,8 @@ KubeletAs = Literal["program", "programs", "packages"]
 packages of these three."""
 
 
+KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
+"""The kubelet configuration file that kubeadm writes (10-kubeadm.conf)."""
 KUBEADM_FLAGS = (kubeadm_flags.FILE, "KUBELET_KUBEADM_ARGS")
 """File and variable in which kubeadm gives a kubelet its flags."""
 

@@ -1,14 +1,49 @@
-"""Check the tools that pawl needs on hosts, and kubeadm's prerequisites for CoreDNS."""
+"""Check the cluster's version, the tools on its hosts, and kubeadm's prerequisites."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
 from pawl.model.facts import stacked
+from pawl.model.facts.add_ons import OF_KUBEADM
+from pawl.model.facts.images import FROZEN_REGISTRY, REGISTRY, registry_of
 from pawl.model.findings import Finding, finding
 from pawl.model.version import Minor
-from pawl.rules import coredns
+from pawl.model.version_table import OLDEST_SUPPORTED
+from pawl.rules import coredns, skew
 from pawl.rules.checks.facts import Facts, check
+
+
+@check(H032="the cluster is older than pawl supports")
+def supported_version(facts: Facts) -> Iterator[Finding]:
+    """Refuse a Kubernetes upgrade while an API server is older than the oldest supported minor."""
+    span = skew.api_range(facts.state)
+    upgrades = facts.touches_control_plane or facts.touches_nodes
+    if upgrades and span is not None and span[0] < OLDEST_SUPPORTED:
+        yield finding(
+            "H032",
+            f"Kubernetes {span[0]}",
+            f"is older than {OLDEST_SUPPORTED}, the oldest version that pawl upgrades.",
+            f"Upgrade to {OLDEST_SUPPORTED} with the tool that installed the cluster. "
+            "`pawl watch-upgrade` measures the user impact of that upgrade.",
+        )
+
+
+@check(H033="images come from the frozen registry k8s.gcr.io")
+def frozen_registry(facts: Facts) -> Iterator[Finding]:
+    """Warn that the upgrade pulls from another registry than the cluster has used so far."""
+    if facts.config.layout.kind != "kubeadm" or not facts.target.kubernetes:
+        return
+    add_ons = (a for a in facts.state.add_ons if a.workload in OF_KUBEADM)
+    if any(registry_of(image) == FROZEN_REGISTRY for a in add_ons for _, image in a.images):
+        yield finding(
+            "H033",
+            FROZEN_REGISTRY,
+            f"is frozen, so the upgrade pulls new images from {REGISTRY}, as kubeadm does.",
+            f"Allow {REGISTRY} in firewalls and registry mirrors. If an image cannot be pulled, "
+            "the run stops before it changes anything.",
+            warn=True,
+        )
 
 
 @check(H030="the container runtime cannot be queried without crictl")

@@ -19,7 +19,10 @@ _COMMON = "{http://linux.duke.edu/metadata/common}"
 _SHA256 = re.compile(r"[0-9a-fA-F]{64}")
 _PATH = re.compile(r"(?:[A-Za-z0-9][A-Za-z0-9._+~^:-]*/)*[A-Za-z0-9][A-Za-z0-9._+~^:-]*")
 """A path below the repository: no part of it begins with a dot."""
-_FILE = re.compile(r"([a-z0-9][a-z0-9.+-]*)-([A-Za-z0-9.+~^]+-[A-Za-z0-9.+~^]+)\.([a-z0-9_]+)\.rpm")
+_FILE = re.compile(
+    r"(?:[0-9a-f]{64}-)?"  # the legacy Google-hosted repository prefixed each file with its hash
+    r"([a-z0-9][a-z0-9.+-]*)-([A-Za-z0-9.+~^]+-[A-Za-z0-9.+~^]+)\.([a-z0-9_]+)\.rpm"
+)
 
 
 def primary(repomd: bytes) -> tuple[str, str] | None:

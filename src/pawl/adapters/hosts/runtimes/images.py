@@ -18,7 +18,13 @@ from pawl.adapters.hosts import hashing
 from pawl.adapters.hosts.runtimes.pods import ENDPOINT
 from pawl.adapters.hosts.ssh import SshHosts
 from pawl.model.errors import StepFailed
-from pawl.model.facts.images import is_image_name
+from pawl.model.facts.images import (
+    FROZEN_REGISTRY,
+    REGISTRY,
+    in_registry,
+    is_image_name,
+    registry_of,
+)
 
 LIST_SECONDS = 60.0
 IDENTITY = f"""\
@@ -59,6 +65,20 @@ async def extract(
     given = [image, component, directory, "pull" if pull else "", *programs]
     order = ["/bin/sh", "-c", EXTRACT, "sh", *given]
     return (await hosts.run(host, order, seconds=seconds)).split()
+
+
+async def preferred_name(hosts: SshHosts, host: str, image: str) -> str:
+    """Return the name under which the host should run an image of the Kubernetes project.
+
+    Images are pulled from the current registry. The name in the frozen registry is used only if
+    the host has the image under that name alone, so that a rollback needs no pull.
+    """
+    if registry_of(image) not in (REGISTRY, FROZEN_REGISTRY):
+        return image
+    current, frozen = in_registry(image, REGISTRY), in_registry(image, FROZEN_REGISTRY)
+    script = f'{IDENTITY}! identity "$2" >/dev/null || identity "$1" >/dev/null || echo frozen'
+    found = await hosts.ask(host, ["/bin/sh", "-c", script, "sh", current, frozen])
+    return frozen if found.strip() == "frozen" else current
 
 
 async def same(hosts: SshHosts, host: str, image: str, directory: str) -> bool | None:

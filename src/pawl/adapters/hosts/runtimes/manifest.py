@@ -127,7 +127,11 @@ class Manifest:
 
     def with_version(self, version: str) -> Manifest:
         """Return the manifest with the image of another release from the same repository."""
-        image, expected = image_of(self.image, version), self._document()
+        return self.with_image(image_of(self.image, version))
+
+    def with_image(self, image: str) -> Manifest:
+        """Return the manifest with another image."""
+        expected = self._document()
         self._own(expected)["image"] = (_STRING, image)
         # Keep double quotes: the kubelet parses a file that starts like JSON only as JSON.
         text = json.dumps(image) if self._image.style == '"' else _scalar(image)

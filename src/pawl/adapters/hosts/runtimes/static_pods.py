@@ -24,14 +24,13 @@ from pawl.adapters.hosts.runtimes.manifest import Manifest
 from pawl.adapters.hosts.runtimes.pods import ENDPOINT
 from pawl.adapters.hosts.runtimes.units import Units
 from pawl.adapters.hosts.ssh import SshHosts
-from pawl.adapters.kube import kubeadm_config
 from pawl.model.errors import StepFailed, Temporary
 from pawl.model.facts import kubeadm_flags
 from pawl.model.facts.cluster import Sums
 from pawl.model.facts.images import image_of
-from pawl.model.settings.layout import KUBEADM_FLAGS, LayoutConfig
+from pawl.model.settings.layout import KUBEADM_FLAGS, KUBELET_CONFIG, LayoutConfig
 from pawl.model.settings.policy import TimeoutConfig
-from pawl.ports.hosts import Delivery, KubeadmPart, Release, StagedFile
+from pawl.ports.hosts import Delivery, Release, StagedFile
 
 POLL_SECONDS = 0.2
 ENDED_SECONDS = 2.0
@@ -40,12 +39,6 @@ back sooner is looked at only 10 to 15 s later (measured, docs/benchmarks.md).""
 START_SECONDS = 90.0
 """Until the kubelet has made a pod's sandbox and container: 1 to 3 s in the lab, 37 s were seen
 while its API server did not answer."""
-KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
-"""The kubelet's configuration, as the unit of the packages names it (10-kubeadm.conf)."""
-KUBEADM_SECONDS = 900.0
-"""`kubeadm upgrade` waits up to 5 minutes for each thing that it changes (`timeouts`, v1beta4)."""
-RENEW_SECONDS = 60.0
-"""For `kubeadm certs renew all`: some seconds, of which it asks the API for its configuration."""
 _CRICTL = f"""\
 {ENDPOINT}component=$1 pod=$2
 shift 2
@@ -97,8 +90,7 @@ ls
 
 
 class StaticPods:
-    """`Runtime` and `Kubeadm` over the guard of `hosts`; the kubelet's unit is driven by
-    `units`."""
+    """`Runtime` for static pods. The kubelet's unit is delegated to `Units`."""
 
     def __init__(self, hosts: SshHosts, layout: LayoutConfig, timeouts: TimeoutConfig) -> None:
         self._hosts = hosts
@@ -107,6 +99,8 @@ class StaticPods:
         self._units = Units(hosts, layout, timeouts)
         self._ended: dict[tuple[str, str], float] = {}
         """When the container of a pod was seen to have ended, by host and component."""
+        self._images: dict[tuple[str, str], str] = {}
+        """The results of `images.preferred_name`, by host and image."""
 
     def comes_as(self, component: str) -> Delivery:
         if self._layout.is_pod(component):
@@ -124,7 +118,7 @@ class StaticPods:
 
             await self._units.lay(host, component, version, files, epoch, upload)
             return
-        image = image_of((await self._manifest(host, component)).image, version)
+        image = await self._image(host, await self._manifest(host, component), version)
 
         async def take_out(directory: str) -> None:
             names, seconds = [f.name for f in files], self._timeouts.stage
@@ -190,7 +184,7 @@ class StaticPods:
     async def has_image(self, host: str, component: str, version: str) -> bool:
         if not self._layout.is_pod(component):
             return True
-        image = image_of((await self._manifest(host, component)).image, version)
+        image = await self._image(host, await self._manifest(host, component), version)
         directory = self._directory(component, version)
         return await images.same(self._hosts, host, image, directory) is not False
 
@@ -219,7 +213,7 @@ class StaticPods:
                 host, epoch, "commit", "", directory, stdin=sums, timeout=hashing.SECONDS
             )
             manifest = await self._manifest(host, component)
-            changed = manifest.with_version(version)
+            changed = manifest.with_image(await self._image(host, manifest, version))
             await self._demand_compared(host, changed)
             await self._change(host, manifest, changed, epoch)
             return
@@ -288,31 +282,6 @@ class StaticPods:
             return
         await self._place(host, component, epoch, "before")
 
-    async def upgrade(self, host: str, part: KubeadmPart, release: Release, epoch: int) -> None:
-        directory = self._directory(release.component, release.version)
-        await self._hosts.guarded(
-            host,
-            epoch,
-            "kubeadm",
-            directory,
-            part,
-            release.version,
-            KUBELET_CONFIG,
-            stdin=hashing.listed(release.files),
-            timeout=KUBEADM_SECONDS,
-        )
-
-    async def list_images(self, host: str, version: str, config: str) -> list[str]:
-        kubeadm = posixpath.join(self._directory("kubelet", version), "kubeadm")
-        config = kubeadm_config.for_listing_images(config, version)
-        return await images.list_with_kubeadm(self._hosts, host, kubeadm, config)
-
-    async def pull_image(self, host: str, image: str) -> None:
-        await images.pull(self._hosts, host, image, self._timeouts.stage)
-
-    async def renew(self, host: str, epoch: int) -> None:
-        await self._hosts.guarded(host, epoch, "renew", timeout=RENEW_SECONDS)
-
     async def _place(self, host: str, component: str, epoch: int, which: str) -> None:
         path = self._layout.flags_file(component)
         if text := await self._hosts.read_file(host, self._kept(component, which)):
@@ -340,6 +309,13 @@ class StaticPods:
         """Raise `StepFailed` where the pod would start from another image than was compared."""
         directory = self._directory(manifest.component, manifest.version)
         await images.demand_same(self._hosts, host, manifest.image, directory, START_SECONDS)
+
+    async def _image(self, host: str, manifest: Manifest, version: str) -> str:
+        """Return the image that the static pod runs at `version`."""
+        image = image_of(manifest.image, version)
+        if (host, image) not in self._images:
+            self._images[host, image] = await images.preferred_name(self._hosts, host, image)
+        return self._images[host, image]
 
     def _directory(self, component: str, version: str) -> str:
         """Return where the programs of a release lie on a host."""

@@ -1,0 +1,1 @@
+"""Run kubeadm without the phases that pawl performs itself."""

@@ -1,0 +1,86 @@
+"""Upgrades of kubeadm clusters from 1.24 on."""
+
+from __future__ import annotations
+
+import pytest
+from harness import drive, planned, versions, virtual
+
+from pawl.model.actions import SwapNode
+from pawl.model.errors import Refused
+from pawl.model.facts.add_ons import KUBE_PROXY, release_of
+from pawl.model.plan import Target
+from pawl.rules.kubeadm_migrations import CONTROL_PLANE_TAINT, MASTER_TAINT
+from pawl.simulator.cluster import SimCluster
+
+RELEASES = {f"1.{minor}": f"1.{minor}.3" for minor in range(25, 37)}
+
+
+def old_cluster(version: str) -> SimCluster:
+    return SimCluster(kubeadm=True, elections=None, kubernetes=version, workers=2)
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "kubeadm_runs"),
+    [
+        ("1.24.3", "1.24.17", ["1.24.17"]),
+        ("1.24.3", "1.25.3", ["1.25.3"]),
+        ("1.30.14", "1.31.14", ["1.31.14"]),
+        ("1.24.3", "1.27.3", ["1.26.3", "1.27.3"]),
+        ("1.28.3", "1.33.3", ["1.31.3", "1.33.3"]),
+    ],
+)
+def test_old_cluster_is_upgraded(source: str, target: str, kubeadm_runs: list[str]) -> None:
+    @virtual
+    async def go() -> None:
+        cluster = old_cluster(source)
+        plan = planned(cluster, Target(kubernetes=target), releases=RELEASES)
+        swaps = [s.action for s in plan.steps if isinstance(s.action, SwapNode)]
+        assert [swap.target for swap in swaps if swap.kubeadm == "apply"] == kubeadm_runs
+        ended = await drive(cluster, plan)
+        assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
+        assert versions(cluster)["kubelet"] == versions(cluster)["kube-apiserver"] == {target}
+        assert release_of(cluster.state().add_on(KUBE_PROXY)) == target
+
+    go()
+
+
+@virtual
+async def test_kubelet_that_does_not_start_is_rolled_back() -> None:
+    cluster = old_cluster("1.24.3")
+    cluster.world.never_ready.add(("kubelet", "1.25.3"))
+    ended = await drive(cluster, planned(cluster, Target(kubernetes="1.25.3")))
+    assert (ended.outcome, cluster.world.violations) == ("failed", [])
+    nodes = {(n.kubelet, n.ready, n.unschedulable) for n in cluster.state().nodes}
+    assert nodes == {("1.24.3", True, False)}
+
+
+@virtual
+async def test_master_taint_is_removed_only_if_its_successor_is_present() -> None:
+    cluster = old_cluster("1.24.3")
+    cluster.world.nodes["cp-1"].taints = [MASTER_TAINT, CONTROL_PLANE_TAINT]
+    cluster.world.nodes["cp-2"].taints = [MASTER_TAINT]
+    plan = planned(cluster, Target(kubernetes="1.26.3"), releases=RELEASES)
+    ended = await drive(cluster, plan)
+    assert ended.outcome == "done", ended.why
+    taints = {node.name: node.taints for node in cluster.state().nodes}
+    assert (taints["cp-1"], taints["cp-2"]) == ((CONTROL_PLANE_TAINT,), (MASTER_TAINT,))
+
+
+@virtual
+async def test_frozen_registry_is_a_warning() -> None:
+    cluster = old_cluster("1.24.3")
+    cluster.world.add_ons[KUBE_PROXY].images = (("kube-proxy", "k8s.gcr.io/kube-proxy:v1.24.3"),)
+    findings = planned(cluster, Target(kubernetes="1.25.3")).findings
+    assert [f.refuses for f in findings if f.code == "PAWL-H033"] == [False]
+
+
+@pytest.mark.parametrize("kubeadm", [True, False])
+def test_cluster_older_than_1_24_gets_one_finding(kubeadm: bool) -> None:
+    @virtual
+    async def go() -> None:
+        cluster = SimCluster(kubeadm=kubeadm, elections=None, kubernetes="1.23.17")
+        with pytest.raises(Refused) as refused:
+            planned(cluster, Target(kubernetes="1.26.3"))
+        assert [reason.split()[0] for reason in refused.value.reasons] == ["PAWL-H032"]
+
+    go()
