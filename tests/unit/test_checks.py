@@ -441,7 +441,7 @@ def found(code: str, state: ClusterState, target: Target) -> dict[str, Severity]
     conf = config(state)
     if code == "E014":
         conf = replace(conf, backup=BackupConfig())
-    if code in ("H013", "H030"):
+    if code in ("H013", "H030", "H033"):
         conf = replace(conf, layout=LayoutConfig(kind="kubeadm"))
     if code == "C018":
         conf = replace(conf, api=replace(conf.api, endpoint="https://198.18.0.4:6443"))
