@@ -49,7 +49,7 @@ def failed_requests(
     bucket_seconds = (measured.end - measured.start) / BUCKETS
 
     def dropped(r: Slow) -> bool:
-        late = r.error == "status 500" or r.error.startswith("no answer within")
+        late = r.error == "status 500" or r.error.startswith("no response within")
         in_flight = any(-SEEN_WITHIN <= at - r.at <= r.ms / 1000 + SEEN_WITHIN for at in changes)
         return excuse_elections and r.op in ("create", "patch", "delete") and late and in_flight
 

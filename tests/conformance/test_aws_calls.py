@@ -61,7 +61,7 @@ def test_a_group_is_left_as_it_was(account: Account) -> None:
         machines = AwsMachines(Boto(REGION, account.url), GROUPS, Trusting(), 5.0)
         image = Image(versions={"kubernetes": "1.37.0"}, epoch=7)
         await machines.add("worker-9", "worker", "default", image)
-        assert await machines.held({}) == (f"The group web goes on with {', '.join(INTERFERE)}.",)
+        assert await machines.held({}) == (f"The group web resumes {', '.join(INTERFERE)}.",)
         held = {p["ProcessName"] for p in account.group("web")["SuspendedProcesses"]}
         assert held == {*INTERFERE}
         await machines.remove("worker-9")
@@ -75,7 +75,9 @@ def test_a_group_is_left_as_it_was(account: Account) -> None:
             "pawl:epoch": "7",
         }
         upgraded = {f"worker-{n}": "1.36.4" for n in (1, 2, 3)}  # in place
-        assert await machines.held(upgraded) == ("The group web makes machines with 1.36.4 now.",)
+        assert await machines.held(upgraded) == (
+            "The group web now launches machines with 1.36.4.",
+        )
         await machines.give_back(upgraded)
         assert await machines.held(upgraded) == ()
         assert await machines.held({"worker-1": "1.36.4"}) == (), "the others do not answer"
@@ -88,7 +90,7 @@ def test_what_aws_refuses_and_who_does_not_answer(account: Account) -> None:
         with pytest.raises(AwsRefused) as refused:
             await Boto(REGION, account.url)("ec2", "get_console_output", InstanceId="i-1")
         assert refused.value.code.startswith("InvalidInstanceID")
-        with pytest.raises(Unreachable, match="AWS cannot be asked"):
+        with pytest.raises(Unreachable, match="cannot call AWS"):
             await Boto(REGION, "http://127.0.0.1:1")("ec2", "describe_instances")
 
     anyio.run(go)

@@ -140,7 +140,7 @@ def test_of_a_server_with_several_clusters_one_is_asked_for(server: Server) -> N
 @pytest.mark.parametrize("off", [3600.0, -3600.0, 60.0])
 def test_a_server_with_another_time_is_none(server: Server, off: float) -> None:
     """What it measured before a change would pass for what came after it."""
-    with pytest.raises(Unreachable, match=r"Prometheus at .* s off this machine's"):
+    with pytest.raises(Unreachable, match=r"Prometheus at .* differs from the local clock"):
         ask(server.url, lambda m: m.query("up", 1000.5), clock=lambda: time.time() + off)
 
 
@@ -177,12 +177,12 @@ def test_a_long_range_is_asked_for_in_parts_and_joined(server: Server) -> None:
          Unreachable, "timed out"),
         (429, b"slow down", Unreachable, "429"),
         (502, b"<html>bad gateway</html>", Unreachable, "502"),
-        (200, b"<html>a login page</html>", Unreachable, "not its API"),
+        (200, b"<html>a login page</html>", Unreachable, "not return a Prometheus API"),
         (200, {"status": "success", "data": {"resultType": "vector", "result": [{"value": 7}]}},
-         Unreachable, "cannot read"),
-        (200, {**VECTOR, "warnings": ["store-3 did not answer"]}, Unreachable, "only a part"),
-        (200, {**VECTOR, "isPartial": True}, Unreachable, "only a part"),
-        (302, b"<a>Found</a>", MetricsRefused, "leads to https://login.example/"),
+         Unreachable, "invalid response"),
+        (200, {**VECTOR, "warnings": ["store-3 did not answer"]}, Unreachable, "partial response"),
+        (200, {**VECTOR, "isPartial": True}, Unreachable, "partial response"),
+        (302, b"<a>Found</a>", MetricsRefused, "redirects to https://login.example/"),
     ],
 )  # fmt: skip
 def test_nothing_but_a_whole_answer_is_one(
@@ -195,7 +195,7 @@ def test_nothing_but_a_whole_answer_is_one(
 
 def test_a_long_complaint_of_the_server_is_cut_off(server: Server) -> None:
     server.answer = lambda *_: (500, {"status": "error", "error": "x" * 100_000})
-    with pytest.raises(Unreachable, match="could not answer: xxx") as failed:
+    with pytest.raises(Unreachable, match="could not run the query: xxx") as failed:
         ask(server.url, lambda m: m.query("up", 1000.5))
     assert len(str(failed.value)) < 1_000
 
@@ -209,7 +209,7 @@ def test_promql_notes_do_not_make_an_answer_partial(server: Server) -> None:
 def test_a_server_that_is_not_there_or_silent(server: Server) -> None:
     release = threading.Event()
     server.answer = lambda *_: (release.wait(5), (200, VECTOR))[1]
-    with pytest.raises(Unreachable, match=r"did not answer within 0.2 s"):
+    with pytest.raises(Unreachable, match=r"did not respond within 0.2 s"):
         ask(server.url, lambda m: m.query("up", 0.0), timeout=0.2)
     release.set()
     with pytest.raises(Unreachable, match="cannot be reached"):
@@ -233,7 +233,7 @@ def test_a_server_that_answers_drop_by_drop_is_given_up() -> None:
             url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
             await asyncio.to_thread(ask, url, lambda m: m.query("up", 0.0), 0.5)
 
-    with pytest.raises(Unreachable, match=r"did not answer within 0.5 s"):
+    with pytest.raises(Unreachable, match=r"did not respond within 0.5 s"):
         asyncio.run(go())
 
 

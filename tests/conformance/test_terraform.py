@@ -98,11 +98,11 @@ def test_module_receives_the_checksums_of_the_plan(rig: Rig) -> None:
 def test_machines_are_declared_in_git(rig: Rig) -> None:
     async def test() -> None:
         machines = rig.machines()
-        with pytest.raises(Refused, match="add it to Terraform's configuration"):
+        with pytest.raises(Refused, match="add it to the Terraform configuration"):
             await machines.add("worker-9", "worker", "default", IMAGE)
-        with pytest.raises(Refused, match="take it out of Terraform's configuration"):
+        with pytest.raises(Refused, match="delete it from the Terraform configuration"):
             await machines.remove("etcd-1")
-        with pytest.raises(Refused, match="has no machine etcd-9, only etcd-1, etcd-2, etcd-3"):
+        with pytest.raises(Refused, match=r"no machine etcd-9 \(it lists etcd-1, etcd-2, etcd-3\)"):
             await machines.replace("etcd-9", IMAGE)
         await machines.remove("etcd-9")  # it is gone
 
@@ -132,7 +132,7 @@ def test_what_terraform_complains_of_is_told(rig: Rig) -> None:
         with pytest.raises(StepFailed, match=r'plan: No value for required variable.*"more"'):
             await rig.machines().replace("etcd-1", IMAGE)
         rig.config = type(rig.config)(directory=str(rig.module), command=("no-terraform",))
-        with pytest.raises(Unreachable, match="no-terraform cannot be started"):
+        with pytest.raises(Unreachable, match=r"cannot start .*no-terraform"):
             await rig.machines().list()
 
     anyio.run(test)

@@ -32,9 +32,9 @@ def test_a_safe_module_needs_nothing_and_stays_as_it_is(rig: Rig) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "what", "line", "refuses"),
     [
-        (IGNORED, "", "all of them at once", "  ignore_changes = [input]", True),
-        ("lifecycle { prevent_destroy = true }", "", "destroys resource", "prevent_destroy", False),
-        ('try(var.image[each.key].epoch, "0")', '"0"', "epoch does not reach", "epoch", False),
+        (IGNORED, "", "modify every instance", "  ignore_changes = [input]", True),
+        ("lifecycle { prevent_destroy = true }", "", "is not protected", "prevent_destroy", False),
+        ('try(var.image[each.key].epoch, "0")', '"0"', "not pass pawl's epoch", "epoch", False),
         ('variable "image"', 'variable "other"', "has no variable `image`", "variable", True),
     ],
 )

@@ -97,7 +97,7 @@ def test_a_prober_ends_when_its_upgrade_moves_and_leaves_the_other_its_namespace
             assert process.stop(first)
         *_, last = evidence(first)
         assert isinstance(last, Stopped)
-        assert last.why == f"{TWO} runs the upgrade now"
+        assert last.why == f"{TWO} has taken over the upgrade"
         for handle in (first, second):
             assert [r for r in evidence(handle) if isinstance(r, Request) and not r.ok] == []
         assert anyio.run(removed, api), "by the last one that used it"

@@ -199,7 +199,7 @@ def test_a_fault_on_a_new_node_alone_takes_it_back(
     pauses = [e for e in run.seen if e["event"] == "paused"]
     assert [p["by"] for p in pauses] == ["gates"], run.said()
     why = str(pauses[0]["why"])
-    assert why.startswith("A gate failed: http 5xx of pawl-lab/DaemonSet/edge"), why
+    assert why.startswith("A metric check failed: http 5xx of pawl-lab/DaemonSet/edge"), why
     assert "The way back is open" in why
     assert not [e for e in run.seen if swapped("worker-2")(e)], "it went on"
     assert kubelets(pawl) == dict.fromkeys(WORKERS, OLD), run.said()
@@ -224,7 +224,7 @@ def test_a_quiet_run_with_its_packs_raises_no_alarm_and_lands(
 
     refused = PawlRun(pawl, "--no-probe")
     assert refused.finish() == 2
-    assert "may begin: it says no" in refused.why()
+    assert "may begin: failed" in refused.why()
     assert not refused.done()
     (packs / "refuse").unlink()
 

@@ -235,7 +235,7 @@ def test_every_query_of_the_shipped_dashboard_is_answered(live: str) -> None:
 def test_a_wrong_query_is_refused_with_the_servers_words(live: str) -> None:
     with pytest.raises(MetricsRefused, match="parse error"):
         ask(live, lambda m: m.query("rate(demo_level[", time.time()))
-    with pytest.raises(MetricsRefused, match="numbers over time"):
+    with pytest.raises(MetricsRefused, match="numeric time series"):
         ask(live, lambda m: m.query('"text"', time.time()))
 
 

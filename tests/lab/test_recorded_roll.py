@@ -99,7 +99,8 @@ def test_what_a_draining_api_server_says_to_its_balancer_is_no_error(tmp_path: P
     reading, misled = found(Roll("api-servers-swapped"), "api-errors", ALL_REQUESTS, tmp_path)
     assert misled > 4 * GATES["api-errors"].limit
     assert reading.verdict == "pass", reading.why
-    assert "at worst 0 %" in reading.why
+    assert reading.why.startswith("the worst value of ")
+    assert " is 0 %" in reading.why
 
 
 def test_errors_of_those_who_ask_for_something_fail_in_the_same_roll(tmp_path: Path) -> None:

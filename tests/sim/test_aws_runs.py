@@ -125,7 +125,7 @@ async def test_groups_replace_their_machines_and_go_on_as_before() -> None:
     born = [tags for tags in cluster.aws.tags.values() if tags["pawl:kubernetes"] == "1.37.0"]
     assert born
     assert all(plan_checksums(plan, "kubelet").items() <= tags.items() for tags in born)
-    assert "The group web goes on with InstanceRefresh, AlarmNotification, " in ended.why
+    assert "The group web resumes InstanceRefresh, AlarmNotification, " in ended.why
 
 
 @virtual
@@ -215,7 +215,7 @@ async def test_what_was_upgraded_in_place_is_made_so_from_now_on() -> None:
     plan = planned(cluster, API)
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
-    assert "The group api makes machines with 1.37.0 now." in ended.why
+    assert "The group api now launches machines with 1.37.0." in ended.why
     made = {name: g.tags["pawl:kubernetes"] for name, g in cluster.aws.groups.items()}
     assert made == {"api": "1.37.0", "web": "1.36.0"}
     pinned = {
@@ -247,8 +247,8 @@ async def test_an_abort_gives_back_what_a_killed_run_has_suspended() -> None:
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("aborted", []), ended.why
     assert group.suspended == set()
-    assert f"The group web goes on with {', '.join(INTERFERE)}." in ended.why
-    assert "Machines are ended undrained by an instance refresh of the group web" in ended.why
+    assert f"The group web resumes {', '.join(INTERFERE)}." in ended.why
+    assert "terminated without a drain by an instance refresh of the group web" in ended.why
 
 
 @virtual
@@ -265,7 +265,7 @@ async def test_a_group_follows_its_load_while_a_run_is_paused() -> None:
 
     ended = await drive(cluster, plan, hook=Pausing())
     assert ended.outcome == "paused", ended.why
-    assert "The group web goes on with AlarmNotification, ScheduledActions." in ended.why
+    assert "The group web resumes AlarmNotification, ScheduledActions." in ended.why
     assert group.suspended == {"AZRebalance", "InstanceRefresh"}
     resume(cluster)
     ended = await drive(cluster, plan, hook=Watch())
@@ -324,10 +324,10 @@ async def test_an_order_that_aws_has_not_carried_out_is_told() -> None:
     machines = cluster.session().machines
     assert machines is not None
     image = Image(versions={"kubernetes": "1.37.0"})
-    with pytest.raises(StepFailed, match="AWS says: InsufficientInstanceCapacity"):
+    with pytest.raises(StepFailed, match="AWS reports: InsufficientInstanceCapacity"):
         await machines.add("worker-9", "worker", "default", image)
     *_, told = await machines.held({})
-    assert "is to have 4 machines, one more than before" in told
+    assert "was raised by one to 4" in told
     await machines.give_back({})
     assert await machines.held({}) == ()
 
@@ -382,7 +382,7 @@ async def test_a_machine_has_its_whole_time_once_it_is_its_turn() -> None:
         (
             "AccessDenied",
             "You may not call autoscaling:TerminateInstanceInAutoScalingGroup.",
-            "AWS does not allow autoscaling terminate_instance_in_auto_scaling_group",
+            "AWS denied access to autoscaling terminate_instance_in_auto_scaling_group",
         ),
     ],
 )

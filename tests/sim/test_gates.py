@@ -168,7 +168,7 @@ async def test_what_cannot_be_told_of_the_last_nodes_is_said_and_keeps_the_run_n
     own = [e for e in roll.events if getattr(e, "step", "") == soaks(roll)[1]]
     begun, done = own[0], own[-1]
     assert isinstance(done, StepDone)
-    assert "without a regression, but the gates cannot tell yet" in done.note
+    assert "without a regression, but the metric checks are still inconclusive" in done.note
     assert 2 * 300 <= done.at - begun.at < 2 * 300 + 60
 
 
@@ -255,11 +255,11 @@ async def test_a_monitoring_that_is_down_pauses_and_blames_nothing() -> None:
     roll.metrics.down = True
     ended = await roll.go()
     assert ended.outcome == "paused"
-    assert "could not be read for 20 min" in ended.why
+    assert "unavailable for 20 min" in ended.why
     assert "cannot be reached" in ended.why
     told = next(e.why for e in roll.events if isinstance(e, GatesJudged))
-    assert "Meanwhile steps of etcd and the control plane go on" in told
-    assert "After 20 min of that the run pauses." in told
+    assert "Meanwhile, etcd and control plane steps continue" in told
+    assert "The run pauses after 20 min without metrics." in told
     assert roll.swapped <= 1
     resume(roll.cluster)
     assert (await roll.go("after a look")).outcome == "done"
@@ -290,7 +290,7 @@ async def test_no_data_holds_the_end_of_the_soak_until_a_person_tells() -> None:
     ended = await roll.go()
     assert ended.outcome == "paused"
     assert roll.swapped == 1
-    assert "no data never passes" in ended.why
+    assert "missing data never counts as a pass" in ended.why
     assert "pawl resume" in ended.why
     resume(roll.cluster)
     assert (await roll.go("after a look")).outcome == "done"
@@ -320,7 +320,7 @@ async def test_a_mistake_in_the_measuring_breaks_off_no_step() -> None:
     roll.metrics.query = mistaken  # type: ignore[assignment,method-assign]
     ended = await roll.go()
     assert ended.outcome == "paused"
-    assert "a mistake in pawl: IndexError" in ended.why
+    assert "a bug in pawl: IndexError" in ended.why
 
 
 @virtual

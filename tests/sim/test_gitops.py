@@ -326,7 +326,7 @@ async def test_the_state_of_another_cluster_is_left_alone(repo: Repo) -> None:
     assert (await propose(session, "dev", terraform)).touched == ()
     terraform.plans(file_of("nothing").read_text())
     assert len((await propose(session, "dev", terraform)).touched) == 3
-    with pytest.raises(Refused, match=r"another cluster: its state has etcd-1 at 10\.0\.1\.10"):
+    with pytest.raises(Refused, match=r"another cluster: the state has etcd-1 at 10\.0\.1\.10"):
         await land(session, git, repo.at / "dev", terraform)
 
 

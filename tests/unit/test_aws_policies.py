@@ -86,10 +86,10 @@ def test_what_passes_by_itself_is_waited_for() -> None:
 @pytest.mark.parametrize(
     ("code", "kind", "told"),
     [
-        ("Throttling", Temporary, "does not take ec2 describe_instances now"),
+        ("Throttling", Temporary, "temporarily unable to process ec2 describe_instances"),
         ("ExpiredToken", Unreachable, "renew them"),
         ("UnauthorizedOperation", AwsRefused, "deploy/aws/iam/"),
-        ("ValidationError", AwsRefused, "AWS refuses ec2 describe_instances: it says why."),
+        ("ValidationError", AwsRefused, "AWS rejected ec2 describe_instances: it says why."),
     ],
 )
 def test_what_a_refusal_means(code: str, kind: type[StepFailed], told: str) -> None:

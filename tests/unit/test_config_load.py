@@ -225,7 +225,7 @@ def test_a_kubeconfig_that_trusts_every_server_is_refused(
     (found,) = problems(good, tmp_path)
     assert "api.kubeconfig" in found
     assert "insecure-skip-tls-verify" in found
-    with pytest.raises(ConfigError, match="to no server that proves nothing"):
+    with pytest.raises(ConfigError, match="to an unverified server"):
         KubeClient(path, "https://198.18.0.2:6443", 1.0)
     path.write_text(path.read_text().replace("insecure-skip-tls-verify: true, ", ""))
     path.write_text(path.read_text().replace("https://", "http://"))

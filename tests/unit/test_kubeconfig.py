@@ -88,7 +88,7 @@ def test_a_plugin_is_run_by_pawl_and_refused_by_the_prober(tmp_path: Path) -> No
     path = kubeconfig(tmp_path, {"exec": PLUGIN})
     assert isinstance(auth_of(current(path)), ExecAuth)
     with pytest.raises(
-        ConfigError, match="by the program true, and the prober runs no programs: name a kubeconfig"
+        ConfigError, match="exec plugin true, and the prober needs static credentials: use a kube"
     ):
         load(path, SERVER)
 
@@ -119,14 +119,14 @@ def test_a_server_that_proves_nothing_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("user", "cluster", "said"),
     [
-        ({"token": "t", "as": "admin"}, {}, "acts `as` admin, which the prober does not"),
-        ({"token": "t"}, {"proxy-url": "http://198.18.0.7:3128"}, "and the prober uses none"),
+        ({"token": "t", "as": "admin"}, {}, "impersonates admin .* does not support"),
+        ({"token": "t"}, {"proxy-url": "http://198.18.0.7:3128"}, "does not support `proxy-url`"),
     ],
 )
 def test_the_prober_says_what_it_cannot_honour(
     tmp_path: Path, user: dict[str, Any], cluster: dict[str, Any], said: str
 ) -> None:
-    with pytest.raises(ConfigError, match=f"{said}: name one without it$"):
+    with pytest.raises(ConfigError, match=f"{said}: use a kubeconfig without (it|impersonation)$"):
         load(kubeconfig(tmp_path, user, cluster), SERVER)
 
 
@@ -135,8 +135,8 @@ def test_the_prober_says_what_it_cannot_honour(
     [
         ({"exec": PLUGIN | {"interactiveMode": "Always"}}, {}, "somebody at the terminal"),
         ({"token": "t", "as-groups": ["ops"]}, {}, "without `as`, the name"),
-        ({"token": "t"}, {"proxy-url": "socks5://me:secret@198.18.0.7:1080"}, "HTTP proxies alone"),
-        ({"token": "t"}, {"proxy-url": "198.18.0.7:3128"}, "begins with neither http:// nor"),
+        ({"token": "t"}, {"proxy-url": "socks5://me:secret@198.18.0.7:1080"}, "only HTTP proxies"),
+        ({"token": "t"}, {"proxy-url": "198.18.0.7:3128"}, "must start with http:// or"),
         ({"token": "t"}, {"proxy-url": "http://198.18.0.7:312B"}, "is no URL: Invalid port"),
         ({"token": "t"}, {"server": "https://198.18.0.9:644B"}, "is no URL: Invalid port"),
     ],

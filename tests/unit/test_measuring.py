@@ -107,14 +107,14 @@ def test_pods_on_a_new_node_that_are_measured_only_elsewhere_hold_and_it_is_said
     both = [pod("web-1", "n1", SINCE), pod("web-2", "o1")]
     held = told(measured([*EDGE, *both], [*HERE, of("web-2")]))["web"]
     assert held.verdict == "inconclusive"
-    assert "is measured on old nodes, and not on new ones" in held.why
+    assert "has data on old nodes but not on new nodes" in held.why
 
 
 def test_a_workload_that_moved_and_is_measured_nowhere_any_more_holds() -> None:
     moved = [pod("web-1", "o1", b=SINCE), pod("web-2", "n1", SINCE)]
     held = told(measured([*EDGE, *moved], [*HERE, of("web-1", b=SINCE)]))["web"]
     assert held.verdict == "inconclusive"
-    assert "was measured before, and no longer is" in held.why
+    assert "had data before the upgrade but has none now" in held.why
     nothing_else = told(measured(moved, [of("web-1", b=SINCE)]))["web"]
     assert nothing_else.verdict == "inconclusive"
 
@@ -214,7 +214,7 @@ def test_where_pods_run_is_not_guessed_when_nothing_tells_it_any_more() -> None:
     died = NOW - 400
     made = measured([pod("edge-1", "n1", b=died), pod("edge-2", "o1", b=died)], HERE)
     (error,) = made.errors
-    assert "has given nothing for 4" in error
+    assert "has returned no data for 4" in error
     judgement = sum_up(judge(made.sides), at=NOW, since=SINCE, errors=made.errors)
     assert judgement.verdict == "inconclusive"
 

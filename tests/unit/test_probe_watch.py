@@ -90,6 +90,6 @@ def test_a_load_balancer_s_own_page_is_no_answer_of_the_api() -> None:
 
     client = ApiClient(Behind(), "api", fresh=False, deadline=5.0)
     outcome = asyncio.run(client.request("get", Ask("GET", "/api/v1/nodes")))
-    assert outcome.record.error == "status 200, but no object of Kubernetes"
+    assert outcome.record.error == "status 200, but the body is not a Kubernetes object"
     removed = asyncio.run(remove_namespace(client))  # with a traceback the evidence had no end
     assert removed.record.error == outcome.record.error

@@ -40,7 +40,7 @@ def test_a_prober_of_a_cluster_that_is_gone_ends(tmp_path: Path) -> None:
     records = [msgspec.json.decode(line, type=AnyRecord) for line in out.read_bytes().splitlines()]
     last = records[-1]
     assert isinstance(last, Stopped)
-    assert last.why == "the cluster has not answered for 2 s"
+    assert last.why == "the cluster has not responded for 2 s"
 
 
 def test_the_status_of_a_prober_sums_up_what_it_has_written(

@@ -47,7 +47,7 @@ def test_a_rule_is_read_as_prometheus_reads_it(tmp_path: Path) -> None:
     told = caught.value.problems
     assert told[:2] == (
         "own.yaml:3: the rule A has no `expr`",
-        "own.yaml:4: the rule B: '${HOLD}' is no time such as 15m",
+        "own.yaml:4: the rule B: '${HOLD}' is not a duration such as 15m",
     )
     assert "bad.yaml:" in told[2]
     assert "No such file" in told[3]

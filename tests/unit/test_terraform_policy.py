@@ -190,7 +190,7 @@ def test_a_refusal_is_a_sentence_and_said_once() -> None:
     [
         ("", "cannot be read"),
         ("[]", "cannot be read"),
-        ('{"format_version": "2.0"}', "is not known"),
+        ('{"format_version": "2.0"}', "is not supported"),
         ('{"format_version": "1.2", "resource_changes": [{"address": 1}]}', "cannot be read"),
     ],
 )

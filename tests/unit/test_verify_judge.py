@@ -85,7 +85,7 @@ def test_nodes_that_differ_anyway_do_not_blame_a_new_one() -> None:
     old = [*nodes(0.07, "w"), *nodes(0.09, "x"), *nodes(0.11, "y"), *nodes(0.13, "z")]
     reading = one(sides("http-latency", nodes(0.125, "a"), old))
     assert reading.verdict == "inconclusive"
-    assert "not proven" in reading.why
+    assert "not significant" in reading.why
 
 
 def test_one_bad_node_of_many_is_named() -> None:
@@ -131,14 +131,14 @@ def test_too_few_samples_are_inconclusive_and_said() -> None:
 def test_without_any_control_nothing_is_told() -> None:
     reading = one(sides("http-latency", nodes(0.2, "a"), []))
     assert reading.verdict == "inconclusive"
-    assert "nothing to compare with" in reading.why
+    assert "no history to compare with" in reading.why
 
 
 def test_what_is_missing_now_and_was_there_holds() -> None:
     gone = one(sides("http-latency", [], nodes(0.1, "xyz")))
     never = one(sides("http-latency", [], []))
     assert gone.verdict == "inconclusive"
-    assert "measured on old nodes, and not on new ones" in gone.why
+    assert "has data on old nodes but not on new nodes" in gone.why
     assert never.verdict == "absent"
 
 
@@ -150,7 +150,7 @@ def test_a_node_that_was_bad_before_is_recorded_and_not_blamed() -> None:
     reading = one(given(0.2, 0.2, 0.1))
     assert reading.verdict == "pass"
     assert reading.known
-    assert "recorded, not blamed" in reading.why
+    assert "not counted as a regression" in reading.why
     assert one(given(0.3, 0.2, 0.1)).verdict == "fail", "it got worse again"
     assert one(given(0.2, 0.2, 0.2)).verdict == "fail", "an hour ago all were busier"
 
@@ -200,7 +200,7 @@ def test_a_leak_is_found_beside_pods_that_were_as_young() -> None:
     reading = one(leaking({"leak": 0.3, "fills": 200}, {"fills": 200}))
     assert reading.verdict == "fail"
     assert "grows by" in reading.why
-    assert "at that age" in reading.why
+    assert "at the same pod age" in reading.why
 
 
 def test_a_cache_that_fills_is_no_leak() -> None:
@@ -258,7 +258,7 @@ def test_what_old_nodes_have_too_is_not_the_new_ones_fault() -> None:
     reading = one(given)
     assert reading.verdict == "pass"
     assert reading.known
-    assert "it is so on x too" in reading.why
+    assert "this also occurs on x" in reading.why
 
 
 # -- many at once, and the sum -----------------------------------------------------------------
@@ -414,7 +414,7 @@ def test_all_mistakes_in_gates_are_told_at_once() -> None:
     lines = str(caught.value).splitlines()
     assert len(lines) == 3
     assert "needs `kind` and `query`" in lines[0]
-    assert "cannot be switched off" in lines[1]
+    assert "cannot be disabled" in lines[1]
     assert "ratio" in lines[2]
 
 

@@ -37,7 +37,7 @@ def test_what_an_exit_code_means(
     made = Check(name="c", **check)  # type: ignore[arg-type]
     outcome = judged(made, "before", Ended(seconds=1.0, **ended))  # type: ignore[arg-type]
     assert outcome.verdict == verdict
-    assert ("could not be made" in outcome.why) == (verdict == "error")
+    assert ("could not run" in outcome.why) == (verdict == "error")
 
 
 THREW = (
@@ -69,7 +69,7 @@ def test_what_an_exit_code_of_k6_means(what: str, code: int, output: str, verdic
     ended = Ended(code=code, seconds=1.0, output=output)
     outcome = judged(Check(name="load", k6="l.js"), "during", ended)
     assert outcome.verdict == verdict, what
-    assert ("could not be made" in outcome.why) == (verdict == "error")
+    assert ("could not run" in outcome.why) == (verdict == "error")
 
 
 def test_what_k6_sums_up_at_its_end_hides_no_exception() -> None:
@@ -192,7 +192,7 @@ def test_at_its_timeout_a_command_is_ended_with_all_its_children(
 def test_a_signal_and_a_missing_program_are_errors(tmp_path: Path) -> None:
     assert end_of(tmp_path, "kill -9 $$").code == -9
     missing = asyncio.run(commands.run(("./nowhere",), tmp_path, {}, 1.0))
-    assert "cannot be started" in missing.trouble
+    assert "cannot start" in missing.trouble
 
 
 def test_the_command_makes_the_checks_of_a_phase(
@@ -223,7 +223,7 @@ def test_the_command_makes_the_checks_of_a_phase(
     ]
     assert codes == [0, 1, 3]
     said = capsys.readouterr().out
-    assert "it says no (exit code 1)" in said
+    assert "failed (exit code 1)" in said
     assert "it was 7" in said
 
 
@@ -275,7 +275,7 @@ def test_no_experiments_outside_a_lab() -> None:
     packer = PackRunner(pack=Pack(pack="p", checks=(check,)), commands=never)
     (outcome,) = asyncio.run(packer.make("after"))
     assert outcome.verdict == "error"
-    assert "in a lab only" in outcome.why
+    assert "only allowed in a lab" in outcome.why
 
 
 def test_checks_of_during_are_repeated() -> None:

@@ -179,8 +179,8 @@ def history(alarms: int, judged: int, gates: str = "d", at: float = 0.0) -> repl
 @pytest.mark.parametrize(
     ("found", "now", "why"),
     [
-        (None, 0.0, "have not been proven"),
-        (history(0, 40, gates="other"), 0.0, "were changed"),
+        (None, 0.0, "have not been backtested"),
+        (history(0, 40, gates="other"), 0.0, "have changed"),
         (history(0, 40), 31 * 86400.0, "31 days old"),
         (history(0, 19), 0.0, "only 19 past windows"),
         (history(2, 40), 0.0, "2 of 40 past windows (5.0%"),

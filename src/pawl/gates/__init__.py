@@ -1,1 +1,1 @@
-"""Measurements that may stop a run, and the packs and silences around it."""
+"""Metric checks that can pause a run, verification packs, and Alertmanager silences."""

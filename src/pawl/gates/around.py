@@ -1,4 +1,4 @@
-"""Gates around an upgrade that another tool makes: judged as in a run, but nothing is stopped."""
+"""Evaluate metric checks for an upgrade performed by another tool, without pausing it."""
 
 from __future__ import annotations
 
@@ -12,36 +12,41 @@ from pawl.model.facts.cluster import ClusterState
 
 
 def turned(states: Sequence[ClusterState]) -> dict[str, float]:
-    """Return the nodes that run another kubelet than in the first reading, or were not there then,
-    each with the time when that was first seen."""
-    was = {n.name: n.kubelet for n in states[0].nodes}
+    """Return the nodes that were added or changed kubelet version since the first cluster state.
+
+    Each node name maps to the Unix time at which the change was first observed.
+    """
+    initial = {n.name: n.kubelet for n in states[0].nodes}
     found: dict[str, float] = {}
     for state in states[1:]:
         for node in state.nodes:
-            if node.kubelet and node.kubelet != was.get(node.name):
+            if node.kubelet and node.kubelet != initial.get(node.name):
                 found.setdefault(node.name, state.taken_at)
     return found
 
 
 async def judge_around(gating: Gating, states: Sequence[ClusterState], now: float) -> Judgement:
-    """Return the judgement on the nodes that have changed since the first of these readings of the
-    cluster, beside all others. `now` is Unix time."""
+    """Compare the metrics of upgraded nodes with those of all other nodes.
+
+    Args:
+        states: Observed cluster states, oldest first. Nodes that changed since the first state
+            count as upgraded.
+        now: The current Unix time.
+    """
     first, last = states[0], states[-1]
-    when = turned(states)
-    new = frozenset(when)
-    until = {name: at + LATELY for name, at in when.items()}
+    upgraded_at = turned(states)
+    new = frozenset(upgraded_at)
+    until = {name: at + LATELY for name, at in upgraded_at.items()}
     until |= {n.name: math.inf for n in last.nodes if n.unschedulable or not n.ready}
-    situation = Situation(
+    scope = Situation(
         new=new,
         old=frozenset(n.name for n in first.nodes) - new,
-        since=min(when.values(), default=first.taken_at),
+        since=min(upgraded_at.values(), default=first.taken_at),
         begun=first.taken_at,
         now=now,
         excused=excused(last, until),
-        turned=when,
+        turned=upgraded_at,
     )
-    measured = await gating.measurer.measure(situation)
-    readings = await gating.judge(measured.sides)
-    return sum_up(
-        [*readings, *measured.rules], at=now, since=situation.since, errors=measured.errors
-    )
+    data = await gating.measurer.measure(scope)
+    results = await gating.judge(data.sides)
+    return sum_up([*results, *data.rules], at=now, since=scope.since, errors=data.errors)

@@ -1,4 +1,4 @@
-"""Replays the judge over past windows of the metrics' history, in which nothing was upgraded."""
+"""Backtest the metric checks on past time windows in which no upgrade was running."""
 
 from __future__ import annotations
 
@@ -20,14 +20,18 @@ async def backtest(
     busy: Sequence[tuple[float, float]] = (),
     told: Callable[[Window], None] = lambda window: None,
 ) -> History:
-    """Judge `count` past windows of the last `days`; return how often the gates failed.
+    """Evaluate the metric checks on past time windows and count the false alarms.
 
-    `busy` are (start, end) of real runs. They are left out, because a failure in them may have been
-    true.
+    Args:
+        digest: Identifies the check configuration under test.
+        count: The number of windows, spread over the last `days` days.
+        busy: The (start, end) times of real runs. Overlapping windows are skipped, because a
+            failure in them may be a real regression.
+        told: Called after each window is evaluated.
     """
     windows: list[Window] = []
     errors: list[str] = []
-    for turn, (start, end) in enumerate(replay.windows(now, count, days)):
+    for index, (start, end) in enumerate(replay.windows(now, count, days)):
         if any(a < end and start < b for a, b in busy):
             continue
         try:
@@ -35,8 +39,8 @@ async def backtest(
         except PawlError as error:
             errors.append(str(error))
             continue
-        new = replay.called_new(nodes, turn)
-        measured = await measurer.measure(
+        new = replay.called_new(nodes, index)
+        data = await measurer.measure(
             Situation(
                 new=frozenset(new),
                 old=frozenset(nodes) - frozenset(new),
@@ -45,14 +49,14 @@ async def backtest(
                 now=end,
             )
         )
-        errors += measured.errors
+        errors += data.errors
         window = replay.replay(
-            measured.sides,
-            measured.rules,
+            data.sides,
+            data.rules,
             start,
             end,
             new,
-            measured.errors,
+            data.errors,
             warm_up=measurer.warm_up,
         )
         windows.append(window)

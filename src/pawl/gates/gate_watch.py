@@ -1,14 +1,14 @@
-"""Gates during a run: look, judge, put on record, and pause when something got worse.
+"""Evaluate metric checks during a run, journal the results, and pause the run on a regression.
 
-The watch runs beside the steps, as the guard does. It never acts on the cluster: a fail is written
-to the journal as a pause, which every part of pawl obeys at its next safe point, whoever wrote it.
+The monitor runs concurrently with the steps and never changes the cluster. It writes a pause event
+to the journal, and the run stops at its next safe point, as it does for any other pause.
 
-  fail           seen in two looks that follow each other: pause, and name the way back
-  inconclusive   holds the next batch of nodes, and the end of a soak, until it can be told; after
-                 `policy.gates.soak_extension` a person must tell
-  errors         the source cannot be read: inconclusive too, and looked at again 10 s later. It may
-                 run on the nodes that are upgraded, and is away for minutes when it moves. A run
-                 pauses after `policy.gates.soak_extension`, and rolls nothing back for it.
+- fail: If a check fails in two consecutive polls, the run pauses and shows the rollback path.
+- inconclusive: The next batch of nodes and the end of a soak wait for a conclusive result. After
+  `policy.gates.soak_extension`, an operator must decide.
+- errors: If the metrics server is unavailable, the result is inconclusive and the query is retried
+  after 10 s. The server may run on the nodes being upgraded and be down for minutes while it moves.
+  The run pauses after `policy.gates.soak_extension`, but does not roll back.
 """
 
 from __future__ import annotations
@@ -39,22 +39,24 @@ from pawl.rules.run_view import GATES, RunView
 from pawl.rules.versions import version_of
 
 RETRY, RETRIES = 10.0, 5
-"""Seconds until a source that cannot be read is asked again, and how often at least (Argo Rollouts
-retries at 10 s and gives up after 4)."""
+"""Retry interval and minimum number of retries for an unavailable metrics server. Argo Rollouts
+retries after 10 s and gives up after 4 errors."""
 LATELY = 300.0
-"""Seconds after its step in which alerts about a machine are still expected."""
+"""Seconds after a step ends during which alerts about its host are still expected."""
 
 Judge = Callable[[Sequence[Sides]], Awaitable[tuple[Reading, ...]]]
 
 
 async def judge_aside(sides: Sequence[Sides]) -> tuple[Reading, ...]:
-    """Judge in a thread, because it takes seconds and the Lease must be renewed meanwhile."""
+    """Evaluate metric checks in a worker thread, so that Lease renewal is not blocked."""
     return await anyio.to_thread.run_sync(judge, sides)
 
 
 class Gating(msgspec.Struct, frozen=True, kw_only=True):
-    """What a run needs to watch gates: who measures, and whether a fail may stop the run (`held` is
-    the reason why not, "" when it may)."""
+    """The metrics collector and evaluator that a run uses for its metric checks.
+
+    `held` is the reason why failed checks cannot pause the run, or "" if they can.
+    """
 
     measurer: Measurer
     held: str = ""
@@ -62,7 +64,12 @@ class Gating(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GateWatch:
-    """One run's gates. `state` gives the last reading of the cluster."""
+    """Monitors the metric checks of one run.
+
+    Args:
+        state: Returns the latest observed cluster state.
+        running: Returns the names of the hosts that steps are currently changing.
+    """
 
     def __init__(
         self,
@@ -84,11 +91,11 @@ class GateWatch:
         self._running = running
         self._suspects: frozenset[str] = frozenset()
         self._kept: frozenset[str] = frozenset()
-        """Failures of which the journal has the measurements."""
+        """Keys of the failed checks whose measurements are already in the journal."""
         self._lost_since: float | None = None
-        """Since when the source cannot be read, by the same clock as `_looked`."""
+        """Monotonic time since which the metrics server has been unavailable."""
         self._looked = float("-inf")
-        """When the last look that is on record began, by the clock that nobody can set."""
+        """Monotonic time at which the most recent journaled poll started."""
 
     @property
     def blocking(self) -> bool:
@@ -96,83 +103,85 @@ class GateWatch:
 
     @property
     def _patience(self) -> float:
-        """Return for how many seconds the source may be unreadable."""
+        """Return how many seconds the metrics server may be unavailable before the run pauses."""
         return max(self._policy.soak_extension, RETRY * RETRIES)
 
     async def keep(self) -> None:
-        """Judge again and again until cancelled."""
+        """Poll the metric checks until canceled."""
         self._record.append(
             GatesWatched(blocking=self.blocking, why=self._gating.held, **self._record.stamp())
         )
         while True:
-            judgement = await self.look()
-            await self._clock.sleep(RETRY if judgement.errors else self._policy.interval)
+            evaluation = await self.look()
+            await self._clock.sleep(RETRY if evaluation.errors else self._policy.interval)
 
     async def look(self) -> Judgement:
-        """Measure and judge once; journal the judgement and return it."""
-        began = anyio.current_time()
-        view = self._record.view()
-        ends, situation = view.ends, self._situation(view)
-        measured = await self._measured(situation)
+        """Collect and evaluate the metrics once, then journal and return the evaluation."""
+        started = anyio.current_time()
+        run_state = self._record.view()
+        ends, scope = run_state.ends, self._situation(run_state)
+        data = await self._measured(scope)
         try:
-            readings = await self._gating.judge(measured.sides)
-        except Exception as error:  # a mistake in the judge must not end an upgrade half way
-            readings = ()
-            told = f"the judge failed, which is a mistake in pawl: {error!r}"
-            measured = msgspec.structs.replace(measured, errors=(*measured.errors, told))
-        view = self._record.view()  # a person may have paused, or resumed, while it was judged
-        accepted = frozenset(view.gates.accepted) if view.gates else frozenset()
-        judgement = sum_up(
-            [*readings, *measured.rules],
+            results = await self._gating.judge(data.sides)
+        except Exception as error:  # an evaluation bug must not abort an upgrade halfway
+            results = ()
+            message = f"evaluating the metrics failed, which is a bug in pawl: {error!r}"
+            data = msgspec.structs.replace(data, errors=(*data.errors, message))
+        run_state = self._record.view()  # an operator may have paused or resumed in the meantime
+        accepted = frozenset(run_state.gates.accepted) if run_state.gates else frozenset()
+        evaluation = sum_up(
+            [*results, *data.rules],
             at=self._clock.now(),
-            since=situation.since,
-            errors=measured.errors,
+            since=scope.since,
+            errors=data.errors,
             accepted=accepted,
         )
-        if not measured.errors:
+        if not data.errors:
             self._lost_since = None
         elif self._lost_since is None:
-            self._lost_since = began
-        if measured.errors and judgement.verdict == "inconclusive" and self.blocking:
-            judgement = msgspec.structs.replace(
-                judgement,
-                why=f"{judgement.why.rstrip('.')}. Meanwhile steps of etcd and the control plane "
-                "go on, no soak ends, and no further node is begun. After "
-                f"{duration(self._patience)} of that the run pauses.",
+            self._lost_since = started
+        if data.errors and evaluation.verdict == "inconclusive" and self.blocking:
+            evaluation = msgspec.structs.replace(
+                evaluation,
+                why=f"{evaluation.why.rstrip('.')}. Meanwhile, etcd and control plane steps "
+                "continue, but no soak ends and no further node is started. The run pauses after "
+                f"{duration(self._patience)} without metrics.",
             )
-        failed = frozenset(r.key for r in judgement.failed) - accepted
-        again = failed & self._suspects
+        failed = frozenset(r.key for r in evaluation.failed) - accepted
+        confirmed = failed & self._suspects
         self._suspects = failed
-        if failed and not again and judgement.verdict == "fail":
-            # once is a suspicion: it holds the next step, and the next look decides
-            judgement = msgspec.structs.replace(
-                judgement, verdict="inconclusive", why=f"{judgement.why} It is looked at again."
+        if failed and not confirmed and evaluation.verdict == "fail":
+            # A first failure only delays the next step; the next poll must confirm it.
+            evaluation = msgspec.structs.replace(
+                evaluation, verdict="inconclusive", why=f"{evaluation.why} Rechecking to confirm."
             )
-        self._tell(judgement, view, again, ends)
-        self._looked = began
-        return judgement
+        self._tell(evaluation, run_state, confirmed, ends)
+        self._looked = started
+        return evaluation
 
     def hold(self, since: float) -> str:
-        """Return why a soak that ended at `since` must go on; "" if it may end.
+        """Return why a soak must be extended, or "" if it can end.
 
-        It may end once a judgement that began later found nothing. `since` is a time of
-        `anyio.current_time()`.
+        A soak can end once a poll that started after its scheduled end finds no problem.
+
+        Args:
+            since: The scheduled end of the soak, as an `anyio.current_time()` value.
         """
         gates = self._record.view().gates
         if not self.blocking or gates is None:
             return ""
         if self._looked < since:
-            return "the gates have not been judged since its end."
-        return "" if gates.open else f"the gates cannot tell yet: {gates.why}"
+            return "the metric checks have not been evaluated since the soak time elapsed."
+        return "" if gates.open else f"the metric checks are still inconclusive: {gates.why}"
 
     async def _measured(self, situation: Situation) -> Measured:
         try:
             return await self._gating.measurer.measure(situation)
         except PawlError as error:
             return Measured(sides=(), rules=(), errors=(str(error),))
-        except Exception as error:  # nor must one in the measuring
-            told = f"the measuring failed, which is a mistake in pawl: {error!r}"
-            return Measured(sides=(), rules=(), errors=(told,))
+        except Exception as error:  # a collection bug must not abort an upgrade either
+            message = f"collecting the metrics failed, which is a bug in pawl: {error!r}"
+            return Measured(sides=(), rules=(), errors=(message,))
 
     def _tell(self, judgement: Judgement, view: RunView, again: frozenset[str], ends: int) -> None:
         self.latest = judgement
@@ -185,7 +194,7 @@ class GateWatch:
                 **self._record.stamp(),
             )
         )
-        if again - self._kept:  # once: where they only watch, it may fail for hours
+        if again - self._kept:  # only once: an advisory check can keep failing for hours
             self._evidence(judgement)
         self._kept |= again
         if not self.blocking or view.paused:
@@ -193,14 +202,15 @@ class GateWatch:
         waived = view.gates is not None and view.gates.waived
         if again:
             first = next(r for r in judgement.failed if r.key in again)
-            self._pause(f"A gate failed: {first.why} {ways.told(self._plan, view, self._state())}")
+            rollback = ways.told(self._plan, view, self._state())
+            self._pause(f"A metric check failed: {first.why} {rollback}")
         elif self._lost_since is not None and not waived:
-            lost = anyio.current_time() - self._lost_since
-            if lost >= self._patience:
+            outage = anyio.current_time() - self._lost_since
+            if outage >= self._patience:
                 self._pause(
-                    f"The gates could not be read for {duration(lost)}: {judgement.errors[0]}. "
-                    "That says nothing against the cluster. Once monitoring answers, or to go on "
-                    "without it: pawl resume."
+                    f"Metrics have been unavailable for {duration(outage)}: {judgement.errors[0]}. "
+                    "This does not mean that the cluster is unhealthy. Once monitoring is back, "
+                    "or to continue without it: pawl resume."
                 )
 
     def _pause(self, why: str) -> None:
@@ -211,20 +221,20 @@ class GateWatch:
         self._record.append(Evidence(name="gates", data=data, **self._record.stamp()))
 
     def finish(self) -> None:
-        """Keep the last judgement for the report."""
+        """Journal the latest evaluation of the metric checks for the run report."""
         if self.latest is not None:
             self._evidence(self.latest)
 
-    # -- what is compared --------------------------------------------------------------------------
+    # -- comparison scope --------------------------------------------------------------------------
 
     def _situation(self, view: RunView) -> Situation:
         state, now = self._state(), self._clock.now()
         new, old = split_of_plan(self._plan, state)
-        begun = view.started_at if view.started_at is not None else now
+        run_start = view.started_at if view.started_at is not None else now
         first = first_new_node(self._plan, view)
-        since = first if new and first is not None else begun
+        since = first if new and first is not None else run_start
         until: dict[str, float] = {}
-        for step in self._plan.steps:  # what is looked at reaches back over `window`
+        for step in self._plan.steps:  # the queries cover the last `window` seconds
             ended = view.step(step.id).ended_at
             if ended is not None and now - ended < LATELY + self._policy.window:
                 for name in step.action.touches:
@@ -234,7 +244,7 @@ class GateWatch:
             new=new,
             old=old,
             since=since,
-            begun=min(begun, since),
+            begun=min(run_start, since),
             now=now,
             excused=excused(state, until),
             turned=turned(self._plan, view),
@@ -242,21 +252,21 @@ class GateWatch:
 
 
 def split_by_version(state: ClusterState) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the nodes with the newest kubelet, and all others.
+    """Split the nodes into those with the newest kubelet version and all others.
 
-    The first set is empty if all run one version.
+    The first set is empty if all nodes run the same version.
     """
     versions = {n.name: version_of("kubelet", n, state) for n in state.nodes}
     known = {v for v in versions.values() if v is not None}
-    everything = frozenset(versions)
+    all_nodes = frozenset(versions)
     if len(known) < 2:
-        return frozenset(), everything
+        return frozenset(), all_nodes
     new = frozenset(name for name, v in versions.items() if v == max(known))
-    return new, everything - new
+    return new, all_nodes - new
 
 
 def split_of_plan(plan: Plan, state: ClusterState) -> tuple[frozenset[str], frozenset[str]]:
-    """Return the nodes at the plan's version, and all others with those already retired."""
+    """Split the nodes into those at the plan's target version and all others, even retired ones."""
     nodes = {n.name for n in state.nodes}
     if not plan.target.kubernetes:
         return frozenset(), frozenset(nodes)
@@ -267,7 +277,7 @@ def split_of_plan(plan: Plan, state: ClusterState) -> tuple[frozenset[str], froz
 
 
 def first_new_node(plan: Plan, view: RunView) -> float | None:
-    """Return when the first upgraded node was Ready; None if there is none yet."""
+    """Return when the first upgraded node became Ready, or None if no node is upgraded yet."""
     ends = [
         view.step(step.id).ended_at
         for step in plan.steps
@@ -277,7 +287,7 @@ def first_new_node(plan: Plan, view: RunView) -> float | None:
 
 
 def turned(plan: Plan, view: RunView) -> dict[str, float]:
-    """Return when each node that was upgraded in place had its new version."""
+    """Return the time at which each in-place node upgrade completed, keyed by node name."""
     return {
         step.action.node: ended
         for step in plan.steps
@@ -286,16 +296,16 @@ def turned(plan: Plan, view: RunView) -> dict[str, float]:
 
 
 def excused(state: ClusterState, until: Mapping[str, float]) -> dict[str, float]:
-    """Return until when alerts about machines are expected, under every name that they have."""
+    """Extend the per-host deadlines for expected alerts to each host's addresses and node names."""
     found: dict[str, float] = {}
     for name, end in until.items():
-        for known in with_addresses(state, {name}):
-            found[known] = max(end, found.get(known, end))
+        for alias in with_addresses(state, {name}):
+            found[alias] = max(end, found.get(alias, end))
     return found
 
 
 def with_addresses(state: ClusterState, names: frozenset[str] | set[str]) -> frozenset[str]:
-    """Return the names with the addresses and node names that alerts may use for them."""
+    """Return the host names plus the addresses and node names that alerts may use for them."""
     found = set(names)
     for host in state.hosts:
         if host.name in names:

@@ -1,7 +1,7 @@
-"""From gates to facts: asks the metrics server and lays the answers out for the judge.
+"""Query the metrics server for each metric check and arrange the results for evaluation.
 
-What cannot be read is an error and is named; it is never left out in silence. What lies in the
-past and does not change is asked for once.
+A failed query is always reported as an error and is never silently skipped. Historical data does
+not change, so it is queried once and cached.
 """
 
 from __future__ import annotations
@@ -38,18 +38,18 @@ from pawl.model.settings.metrics import MetricsConfig
 from pawl.ports.metrics import Metrics
 
 AT_ONCE = 4
-"""Queries in flight: the server serves others too."""
+"""Limit on concurrent queries, because the metrics server also has other clients."""
 HOUR = 3600.0
 WEEK = 7 * 24 * HOUR
 WEEKS = 3
 COARSE = 4
-"""The past is read at every fourth step: it is only compared with, not watched."""
+"""Historical data is only a baseline, so it is queried at four times the normal step."""
 POINTS = 120
-"""Points at which it is looked up where pods ran: no more for a run of a day than of an hour."""
+"""Maximum number of points in a pod placement query, regardless of the length of the run."""
 ELDERS = 4
-"""Old pods of a workload whose youth is looked up as the control of a trend."""
+"""Number of old pods per workload whose early history serves as the control for a trend."""
 LATELY = 1.0
-"""Seconds before the last moment within which a pod that was seen is there still."""
+"""A pod seen within this many seconds of the end of the range counts as still running."""
 STARTS = (
     "max by (namespace, pod) (kube_pod_start_time) or "
     'max by (namespace, pod) (container_start_time_seconds{container!=""})'
@@ -58,13 +58,18 @@ SERVER_ALERTS = 'ALERTS{alertstate=~"pending|firing"}'
 
 
 class Situation(msgspec.Struct, frozen=True, kw_only=True):
-    """What is to be compared: nodes by name, and times in seconds since the epoch.
+    """The nodes and the time range that metric checks compare. Times are Unix seconds.
 
-    `since`: from here on new nodes are judged. `begun`: before this nothing had been changed.
-    `excused`: until when alerts about a machine are expected, by name and address; infinity while
-    it is worked on. `old` holds nodes too that
-    have gone since; `turned`: when a new node became new, where that was in place. Without new
-    nodes only limits and rules are judged, over all nodes.
+    If there are no new nodes, only limits and alerting rules are evaluated, over all nodes.
+
+    Attributes:
+        new: Names of the upgraded nodes.
+        old: Names of the other nodes, including those that have since been removed.
+        since: When the evaluation of new nodes starts.
+        begun: When the first change was made. Earlier data is the baseline.
+        excused: Until when alerts about a host are expected, keyed by name and address. The value
+            is infinity while a step is changing the host.
+        turned: When each node that was upgraded in place got its new version.
     """
 
     new: frozenset[str]
@@ -77,7 +82,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
-    """What the judge gets. `errors` are sentences about what could not be read."""
+    """The data from one poll of the metrics server. `errors` describes the failed queries."""
 
     sides: tuple[Sides, ...]
     rules: tuple[Reading, ...]
@@ -85,7 +90,10 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Measurer:
-    """Asks for one cluster's gates. `window` is the longest time looked back, in seconds."""
+    """Collects the data for one cluster's metric checks.
+
+    `window` is the longest period that is evaluated, in seconds.
+    """
 
     def __init__(
         self,
@@ -102,52 +110,56 @@ class Measurer:
         self._config = config
         self._window = window
         self._kept: dict[tuple[str, float, float, float], tuple[Series, ...]] = {}
-        """The past that this measurement or the last one has asked for: what is compared moves on
-        with the time, and what it has left behind is not asked for again."""
+        """Historical query results used by the current poll. The compared range moves with time, so
+        results that a poll no longer uses are dropped."""
         self._before = self._kept
         self._weeks: dict[tuple[str, float], dict[str, tuple[Line, ...]]] = {}
-        """Each group's lines in an earlier week, by gate and start; arranged once for all."""
+        """Each group's time series from an earlier week, keyed by check name and start time."""
         self._busy = anyio.CapacityLimiter(AT_ONCE)
 
     @property
     def warm_up(self) -> float:
-        """Return for how many seconds after its start a pod is not judged."""
+        """Return how many seconds after its start a pod is excluded from metric checks."""
         return self._config.warm_up
 
     async def measure(self, situation: Situation) -> Measured:
+        """Query the data for all metric checks and evaluate the alerting rules.
+
+        Failed queries are reported in the result's `errors` instead of being raised.
+        """
         self._before, self._kept, self._weeks = self._kept, {}, {}
         now = situation.now
         since = self._whole(max(situation.since, now - self._window))
-        begun = self._whole(min(situation.begun, since))
-        situation = msgspec.structs.replace(situation, since=since, begun=begun)
+        baseline_end = self._whole(min(situation.begun, since))
+        situation = msgspec.structs.replace(situation, since=since, begun=baseline_end)
         errors: list[str] = []
         pods: tuple[Placed, ...] = ()
         try:
-            pods = await self.pods(begun - HOUR, now)
+            pods = await self.pods(baseline_end - HOUR, now)
             if pods and all(p.until < math.inf for p in pods):
                 ago = now - max(p.until for p in pods)
                 errors.append(
-                    "where pods run: the query `metrics.placement` "
-                    f"({self._config.placement}) has given nothing for {ago:.0f} s"
+                    "pod placement: the query `metrics.placement` "
+                    f"({self._config.placement}) has returned no data for {ago:.0f} s"
                 )
         except PawlError as error:
-            errors.append(f"where pods run: {error}")
-        sides: list[list[Sides]] = [[] for _ in self.gates]
+            errors.append(f"pod placement: {error}")
+        comparisons: list[list[Sides]] = [[] for _ in self.gates]
         rules: list[Reading] = []
 
-        async def one(index: int, gate: Gate) -> None:
+        async def collect_check(index: int, gate: Gate) -> None:
             try:
-                sides[index] = await self._sides(gate, situation, pods, errors)
+                comparisons[index] = await self._sides(gate, situation, pods, errors)
             except PawlError as error:
-                errors.append(f"gate {gate.name}: {error}")
+                errors.append(f"metric check {gate.name}: {error}")
 
-        async def ruled() -> None:
+        async def check_server_rules() -> None:
             try:
                 rules.extend(await self._judge_server_rules(situation))
             except PawlError as error:
-                errors.append(f"the server's rules: {error}")
+                errors.append(f"alerting rules on the server: {error}")
 
-        async def rule_of(rule: Rule) -> None:
+        async def check_rule(rule: Rule) -> None:
             try:
                 rules.append(await self._judge_rule(rule, situation))
             except PawlError as error:
@@ -155,18 +167,18 @@ class Measurer:
 
         async with anyio.create_task_group() as group:
             for index, gate in enumerate(self.gates):
-                group.start_soon(one, index, gate)
+                group.start_soon(collect_check, index, gate)
             for rule in self.rules:
-                group.start_soon(rule_of, rule)
+                group.start_soon(check_rule, rule)
             if self._config.server_rules:
-                group.start_soon(ruled)
+                group.start_soon(check_server_rules)
         return Measured(
-            sides=tuple(s for own in sides for s in own),
+            sides=tuple(s for batch in comparisons for s in batch),
             rules=tuple(sorted(rules, key=lambda r: r.gate)),
             errors=tuple(dict.fromkeys(errors)),
         )
 
-    # -- asking ------------------------------------------------------------------------------------
+    # -- queries -----------------------------------------------------------------------------------
 
     def _whole(self, at: float) -> float:
         return at - at % self._config.step
@@ -179,7 +191,7 @@ class Measurer:
             return await self.metrics.range(query, start, end, step)
 
     async def _past(self, query: str, start: float, end: float) -> tuple[Series, ...]:
-        """Return a query's values over a past stretch, which is read only once."""
+        """Run a cached range query over a past period, at reduced resolution."""
         return await self._once(query, start, end, self._config.step * COARSE)
 
     async def _once(self, query: str, start: float, end: float, step: float) -> tuple[Series, ...]:
@@ -191,56 +203,56 @@ class Measurer:
         return self._kept[key]
 
     async def pods(self, start: float, end: float) -> tuple[Placed, ...]:
-        """Return which pod ran where at some time from `start` to `end`."""
-        asked = self._config.placement
+        """Return the node placement of every pod that ran between `start` and `end`."""
+        query = self._config.placement
         step = self._config.step * COARSE
         step *= max(1, math.ceil((end - start) / step / POINTS))
-        seen = await self._range(asked, start, end, step)
+        seen = await self._range(query, start, end, step)
         async with self._busy:
-            there = await self.metrics.query(asked, end)
+            current = await self.metrics.query(query, end)
             started = await self.metrics.query(STARTS, end)
         starts = {
             (s.labels.get("namespace", ""), s.labels.get("pod", "")): s.values[-1] for s in started
         }
-        return placed((*seen, *there), starts, first=start, lately=end - LATELY)
+        return placed((*seen, *current), starts, first=start, lately=end - LATELY)
 
-    # -- gates -------------------------------------------------------------------------------------
+    # -- metric checks -----------------------------------------------------------------------------
 
     async def _sides(
         self, gate: Gate, situation: Situation, pods: tuple[Placed, ...], errors: list[str]
     ) -> list[Sides]:
-        everything = frozenset(p.node for p in pods) | situation.new | situation.old
+        all_nodes = frozenset(p.node for p in pods) | situation.new | situation.old
         comparing = bool(situation.new)
         if not comparing and gate.kind != "limit" and gate.by != "cluster":
             return []
         split = (
             Split(new=situation.new, old=situation.old, placed=pods, turned=situation.turned)
             if comparing
-            else Split(new=everything, old=frozenset(), placed=pods)
+            else Split(new=all_nodes, old=frozenset(), placed=pods)
         )
         query = self._promql(gate)
-        now = await self._range(query, situation.since, situation.now, self._config.step)
+        current = await self._range(query, situation.since, situation.now, self._config.step)
         past = await self._past(query, situation.begun - HOUR, situation.begun - self._config.step)
-        if gate.by == "pod" and now and not pods:
+        if gate.by == "pod" and current and not pods:
             errors.append(
-                f"gate {gate.name}: which pod runs where is not known, because the query "
-                f"`metrics.placement` ({self._config.placement}) gives nothing"
+                f"metric check {gate.name}: pod placement is unknown because the query "
+                f"`metrics.placement` ({self._config.placement}) returns no data"
             )
             return []
-        groups = self._arranged(gate, now, split)
-        anywhere = Split(new=everything, old=frozenset(), placed=pods)
-        before = {g: lines for g, (lines, _) in self._arranged(gate, past, anywhere).items()}
+        groups = self._arranged(gate, current, split)
+        unsplit = Split(new=all_nodes, old=frozenset(), placed=pods)
+        before = {g: lines for g, (lines, _) in self._arranged(gate, past, unsplit).items()}
         if not groups and not before:
             return [Sides(gate=gate, group=WHOLE)]
-        # A member on a new machine is another instance: what is asked of the whole cluster is
-        # missing only when all of it is.
-        lost = before if gate.by == "pod" or not groups else {}
-        made = []
-        for group in dict.fromkeys((*groups, *lost)):
+        # A replaced member gets a new `instance` label, so a cluster-wide metric counts as missing
+        # only when all of its series are gone.
+        missing = before if gate.by == "pod" or not groups else {}
+        comparisons = []
+        for group in dict.fromkeys((*groups, *missing)):
             treated, control = groups.get(group, ((), ()))
             if not treated and not self._overdue(gate, group, bool(control), situation, pods):
                 continue
-            own = Sides(
+            comparison = Sides(
                 gate=gate,
                 group=group,
                 treated=treated,
@@ -249,11 +261,11 @@ class Measurer:
                 before=before.get(group, ()),
             )
             if gate.kind == "trend" and treated:
-                own = await self._same_age(own, query, situation, pods)
-            elif gate.kind == "compare" and treated and not _met(own):
-                own = await self._earlier_weeks(own, query, situation)
-            made.append(own)
-        return made
+                comparison = await self._same_age(comparison, query, situation, pods)
+            elif gate.kind == "compare" and treated and not _met(comparison):
+                comparison = await self._earlier_weeks(comparison, query, situation)
+            comparisons.append(comparison)
+        return comparisons
 
     def _arranged(
         self, gate: Gate, series: Sequence[Series], split: Split
@@ -261,31 +273,34 @@ class Measurer:
         config = self._config
         warm_up = config.warm_up
         if gate.kind == "limit" and WINDOW in gate.query:
-            warm_up += config.rate_window  # two samples are enough, and they look back into it
+            warm_up += config.rate_window  # two samples can fail a limit, and rates look back
         return arrange(gate, series, split, node_label=config.node_label, warm_up=warm_up)
 
     def _overdue(
         self, gate: Gate, group: str, on_old: bool, situation: Situation, pods: Sequence[Placed]
     ) -> bool:
-        """Return whether missing measurements on new nodes should have arrived by now.
+        """Return whether samples from new nodes should have arrived by now.
 
-        `on_old`: the old nodes have them. A workload with no pods on new nodes, or only young ones,
-        has simply not moved yet.
+        `on_old` means that old nodes have samples. A workload with no pods on new nodes, or only
+        recently started pods, is not overdue because it has not moved yet.
         """
-        late = situation.now - LAG * self._config.step - self._config.rate_window
+        cutoff = situation.now - LAG * self._config.step - self._config.rate_window
         if gate.by != "pod":
-            return situation.since <= late
-        grown = late - young(gate, self.warm_up)
-        where = situation.new if on_old else situation.new | situation.old
+            return situation.since <= cutoff
+        started_before = cutoff - young(gate, self.warm_up)
+        nodes = situation.new if on_old else situation.new | situation.old
         return any(
-            p.workload == group and p.node in where and p.until == math.inf and p.since <= grown
+            p.workload == group
+            and p.node in nodes
+            and p.until == math.inf
+            and p.since <= started_before
             for p in pods
         )
 
-    # -- controls out of the past ------------------------------------------------------------------
+    # -- historical controls -----------------------------------------------------------------------
 
     async def _earlier_weeks(self, sides: Sides, query: str, situation: Situation) -> Sides:
-        """Compare with the same hour of up to three earlier weeks, scaled by growth since."""
+        """Use the same hour of up to three earlier weeks as the control, scaled for growth."""
         gate, group = sides.gate, sides.group
         length = situation.now - situation.since
         control = []
@@ -304,7 +319,7 @@ class Measurer:
     async def _then(
         self, gate: Gate, group: str, query: str, start: float, end: float
     ) -> tuple[Line, ...]:
-        """Return a group's lines at an earlier time, when its pods had other names."""
+        """Return a group's time series from an earlier period, when its pods had other names."""
         if (gate.name, start) in self._weeks:
             return self._weeks[gate.name, start].get(group, ())
         series = await self._past(query, start, end)
@@ -323,44 +338,48 @@ class Measurer:
     async def _same_age(
         self, sides: Sides, query: str, situation: Situation, pods: Sequence[Placed]
     ) -> Sides:
-        """Compare young pods on new nodes with older ones when those were as young.
+        """Use the early history of pods on old nodes as the control for recently started pods.
 
-        Pods older than the change itself are compared with their neighbours as they are.
+        Pods that started before the upgrade keep the current pods on old nodes as their control.
         """
         if sides.gate.by != "pod":
             return sides
-        mine = [p for p in pods if p.workload == sides.group]
-        young = [
-            p.since for p in mine if p.node in situation.new and p.since >= situation.begun - HOUR
+        workload_pods = [p for p in pods if p.workload == sides.group]
+        start_times = [
+            p.since
+            for p in workload_pods
+            if p.node in situation.new and p.since >= situation.begun - HOUR
         ]
-        if not young:
+        if not start_times:
             return sides
-        birth = max(min(young), situation.since - self.warm_up)
-        elders = sorted(
-            (p for p in mine if p.node in situation.old and p.since > 0), key=lambda p: -p.since
+        first_start = max(min(start_times), situation.since - self.warm_up)
+        old_pods = sorted(
+            (p for p in workload_pods if p.node in situation.old and p.since > 0),
+            key=lambda p: -p.since,
         )[:ELDERS]
         control = []
-        for elder in elders:
-            start = self._whole(elder.since)
-            own_query = narrowed(query, {"namespace": elder.namespace, "pod": elder.pod})
+        for old_pod in old_pods:
+            start = self._whole(old_pod.since)
+            pod_query = narrowed(query, {"namespace": old_pod.namespace, "pod": old_pod.pod})
             if start + self._window > situation.now:
                 series = await self._range(
-                    own_query, start, min(start + self._window, situation.now), self._config.step
+                    pod_query, start, min(start + self._window, situation.now), self._config.step
                 )
             else:
-                series = await self._once(own_query, start, start + self._window, self._config.step)
-            own = [
+                series = await self._once(pod_query, start, start + self._window, self._config.step)
+            pod_series = [
                 s
                 for s in series
-                if s.labels.get("namespace") == elder.namespace and s.labels.get("pod") == elder.pod
+                if s.labels.get("namespace") == old_pod.namespace
+                and s.labels.get("pod") == old_pod.pod
             ]
-            if own:
-                line = mean_of(f"{elder.node} then", own)
-                moved = birth - elder.since
+            if pod_series:
+                line = mean_of(f"{old_pod.node} at the same pod age", pod_series)
+                offset = first_start - old_pod.since
                 control.append(
                     Line(
                         subject=line.subject,
-                        at=tuple(t + moved for t in line.at),
+                        at=tuple(t + offset for t in line.at),
                         values=line.values,
                     )
                 )
@@ -368,7 +387,7 @@ class Measurer:
             return sides
         return msgspec.structs.replace(sides, control=tuple(control), against="same age")
 
-    # -- rules -------------------------------------------------------------------------------------
+    # -- alerting rules ----------------------------------------------------------------------------
 
     async def _judge_rule(self, rule: Rule, situation: Situation) -> Reading:
         step = self._config.step
@@ -394,7 +413,7 @@ class Measurer:
         )
 
     async def _judge_server_rules(self, situation: Situation) -> list[Reading]:
-        """Judge every alert that is pending or firing on the metrics server."""
+        """Evaluate every alert that is pending or firing on the metrics server."""
         step = self._config.step
         now = await self._range(SERVER_ALERTS, situation.since, situation.now, step)
         past: tuple[Series, ...] = ()
@@ -402,29 +421,29 @@ class Measurer:
             past = await self._range(
                 SERVER_ALERTS, situation.begun - HOUR, situation.begun - step, step
             )
-        readings = []
+        results = []
         for name in sorted({s.labels.get("alertname", "") for s in now}):
             if name in self._config.expected_alerts:
                 continue
-            own = [_one_state(s) for s in now if s.labels.get("alertname") == name]
+            alerts = [_one_state(s) for s in now if s.labels.get("alertname") == name]
             rule = Rule(
                 name=name,
                 expr=name,
-                labels={"severity": own[0].labels.get("severity", "")},
+                labels={"severity": alerts[0].labels.get("severity", "")},
                 source="server",
             )
             before = [_one_state(s) for s in past if s.labels.get("alertname") == name]
-            readings.append(self._ruled(rule, _merged(own), _merged(before), situation))
-        return readings
+            results.append(self._ruled(rule, _merged(alerts), _merged(before), situation))
+        return results
 
 
 def _met(sides: Sides) -> bool:
-    """Return whether old nodes were measured in the same minutes, for long enough."""
+    """Return whether old nodes have enough samples from the same period as the new nodes."""
     return sum(len(line.at) for line in same_minutes(sides).control) >= LEAST
 
 
 def _one_state(series: Series) -> Series:
-    """Return the series without its alert state: pending and firing are one alert."""
+    """Drop the `alertstate` label, so that pending and firing count as the same alert."""
     labels = {k: v for k, v in series.labels.items() if k not in ("alertstate", "__name__")}
     return Series(labels=labels, at=series.at, values=series.values)
 
@@ -434,7 +453,7 @@ def _merged(series: Sequence[Series]) -> list[Series]:
     for s in series:
         by_labels.setdefault(tuple(sorted(s.labels.items())), []).append(s)
     merged = []
-    for own in by_labels.values():
-        line = mean_of("", own)
-        merged.append(Series(labels=own[0].labels, at=line.at, values=line.values))
+    for duplicates in by_labels.values():
+        line = mean_of("", duplicates)
+        merged.append(Series(labels=duplicates[0].labels, at=line.at, values=line.values))
     return merged

@@ -1,7 +1,7 @@
-"""Keeps the silences of machines that are being worked on, and lets them lapse afterwards.
+"""Maintain Alertmanager silences for the hosts being upgraded, and let them expire afterward.
 
-Nothing depends on it: an Alertmanager that cannot be reached costs somebody a night's sleep, and
-no upgrade its safety. So a failure is told and tried again, and never stops the run.
+Silences are best effort. An unreachable Alertmanager may cause an unnecessary page, but it does not
+make the upgrade unsafe. Failures are therefore reported and retried, and never stop the run.
 """
 
 from __future__ import annotations
@@ -16,14 +16,17 @@ from pawl.ports.clock import Clock
 from pawl.ports.silences import Matcher, Silence, Silences
 
 LOOK = 2.0
-"""Seconds between two looks at which machines are worked on, unless told that one more is."""
+"""Seconds between checks of which hosts need a silence. `Silencer.wake` triggers a check early."""
 PARTING = 5.0
-"""Seconds that the end of a run waits at most for an Alertmanager to hear of it."""
+"""Maximum seconds to wait for Alertmanager to shorten the silences at the end of a run."""
 
 
 class Silencing(msgspec.Struct, frozen=True, kw_only=True):
-    """Where silences are kept, of which alerts, and for how many seconds after the work. `labels`
-    tell this cluster's alerts from those of others."""
+    """The Alertmanager client and the names of the alerts to silence during a run.
+
+    `tail` is how many seconds a silence continues after work on a host ends. `labels` distinguish
+    this cluster's alerts from those of other clusters.
+    """
 
     silences: Silences
     alerts: tuple[str, ...]
@@ -38,8 +41,13 @@ class _Lease(msgspec.Struct, kw_only=True):
 
 
 class Silencer:
-    """One run's silences. `machines` tells which machines are worked on now, each with all names
-    that alerts may know it by; `tell` takes a sentence about what went wrong."""
+    """Manages the Alertmanager silences of one run.
+
+    Args:
+        by: The author recorded on each silence.
+        machines: Returns the hosts being changed, each with all names that alerts may use for it.
+        tell: Called with a message when silencing fails.
+    """
 
     def __init__(
         self,
@@ -58,13 +66,13 @@ class Silencer:
         self._due = anyio.Event()
 
     def wake(self) -> None:
-        """Look at once, because work on a machine begins and may be short."""
+        """Update the silences immediately, because a step is starting and may be short."""
         self._due.set()
 
     async def keep(self) -> None:
-        """Renew the silences until cancelled, then let them end.
+        """Renew the silences until canceled, then let them expire.
 
-        Silences that a dead process left are taken over by their matchers.
+        Silences left by a crashed process are recognized by their matchers and reused.
         """
         try:
             while True:
@@ -79,14 +87,14 @@ class Silencer:
     async def _told(self, call: Callable[[], Awaitable[None]]) -> None:
         try:
             await call()
-        except Exception as error:  # whatever it is, no upgrade ends for a silence
+        except Exception as error:  # no silencing error may abort an upgrade
             self._tell(f"alerts could not be silenced: {error}")
 
     async def _part(self) -> None:
         await self._release(list(self._held))
 
     async def turn(self) -> None:
-        """Make, renew, or shorten what is due now."""
+        """Create or renew silences for hosts being changed, and shorten all other silences."""
         now, working = self._clock.now(), self._machines()
         for machine, names in working.items():
             for index, pairs in enumerate(matchers(self._silencing.alerts, names)):
@@ -106,9 +114,9 @@ class Silencer:
         self, machine: str, index: int, pairs: tuple[tuple[str, str], ...], now: float
     ) -> None:
         lease = self._held.get((machine, index))
-        if lease is not None and 0 <= now - lease.renewed < RENEW:  # the clock may be set back
+        if lease is not None and 0 <= now - lease.renewed < RENEW:  # the clock may jump backward
             return
-        wanted = (
+        desired = (
             *(Matcher(name=n, value=v, regex=True) for n, v in pairs),
             *(Matcher(name=n, value=v) for n, v in self._silencing.labels.items()),
         )
@@ -116,24 +124,24 @@ class Silencer:
             found = [
                 s
                 for s in await self._silencing.silences.active(self._by)
-                if set(s.matchers) == set(wanted)
+                if set(s.matchers) == set(desired)
             ]
             if found:
                 lease = _Lease(silence=found[0], began=found[0].starts, renewed=0.0)
             else:
-                made = Silence(
+                silence = Silence(
                     id="",
-                    matchers=wanted,
+                    matchers=desired,
                     starts=now,
                     ends=now,
                     by=self._by,
-                    comment=f"pawl works on {machine}; renewed while it does, lapses by itself",
+                    comment=f"pawl is upgrading {machine}; expires automatically unless renewed",
                 )
-                lease = _Lease(silence=made, began=now, renewed=0.0)
+                lease = _Lease(silence=silence, began=now, renewed=0.0)
         until = ends(lease.began, now)
         if until is None:
-            return  # the cap is reached: from here on alerts are what somebody should hear
-        held = await self._silencing.silences.hold(
+            return  # the maximum duration is reached, so alerts should notify again
+        saved = await self._silencing.silences.hold(
             msgspec.structs.replace(lease.silence, ends=until)
         )
-        self._held[machine, index] = _Lease(silence=held, began=lease.began, renewed=now)
+        self._held[machine, index] = _Lease(silence=saved, began=lease.began, renewed=now)

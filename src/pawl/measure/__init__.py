@@ -1,6 +1,7 @@
-"""Judging by measurements: is what runs on the new nodes as good as what ran before?
+"""Statistical evaluation of metric checks: do workloads on new nodes perform as well as before?
 
-    gates (data) + series (facts) -> judge -> readings -> one verdict: pass | fail | inconclusive
+Check definitions and time series are evaluated to one result per check and workload, and then
+summarized in one verdict: pass, fail or inconclusive. Missing data never counts as a pass.
 
-Pure: who asks Prometheus, and when, is `pawl.gates.gate_watch`'s business. No data never passes.
+This package does no I/O. `pawl.gates` queries Prometheus and schedules the evaluations.
 """

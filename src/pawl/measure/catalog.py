@@ -1,9 +1,9 @@
-"""The shipped gates. Metrics that a cluster does not have are said to be absent, and do not judge.
+"""The built-in metric checks. A check whose metric does not exist is reported as absent.
 
-Numbers: the allowed effects of a compared metric are about twice what equal nodes differ by; the
-limits of etcd are those of its mixin (fsync 0.5 s, commit 0.25 s, round trip 0.15 s at P99), the
-API server's those of the Kubernetes SLOs (1 s for a single object) and 1 % of errors. Each can be
-overridden in pawl.yaml under `metrics.gates`.
+The thresholds of comparisons are about twice the normal difference between identical nodes. The
+etcd limits come from the etcd mixin (P99 of 0.5 s for fsync, 0.25 s for commit and 0.15 s for round
+trip). The API server limits are the Kubernetes SLO (1 s for a single object) and an error rate of 1
+%. You can override each value in pawl.yaml under `metrics.gates`.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ MIB = 1024.0 * 1024.0
 _CONTAINERS = 'container!="",container!="POD"'
 _READS = 'verb=~"GET|POST|PUT|PATCH|DELETE",subresource!~"/.*|proxy|attach|log|exec|portforward"'
 _ASKED = 'subresource!~"/.*"'
-"""Without /readyz, /livez and /healthz: an API server counts them among its requests, with their
-path as the subresource (k8s.io/apiserver pkg/server/healthz; kubernetes-mixin#560). One that drains
-or starts says 500 to each balancer and kubelet that asks, as it should."""
+"""Selector that excludes /readyz, /livez and /healthz. The API server counts them as requests, with
+the path as the subresource (k8s.io/apiserver pkg/server/healthz; kubernetes-mixin#560). While it
+starts or shuts down, it correctly returns 500 to health checks from load balancers and kubelets."""
 
 
 _Compared = partial(Gate, kind="compare")
-"""Pods on new nodes against pods on old ones."""
+"""Builds a metric check that compares pods on new nodes with pods on old nodes."""
 _Limited = partial(Gate, kind="limit")
 _OfCluster = partial(_Limited, by="cluster")
 
 
 def _each(metric: str, labels: str = "") -> str:
-    """Return the query for how fast a counter of each pod rises."""
+    """Return the query for the per-pod rate of a counter."""
     return f"sum by (namespace, pod) (rate({metric}{labels and f'{{{labels}}}'}[$window]))"
 
 
@@ -40,29 +40,30 @@ def _p99(by: str, metric: str, labels: str = "") -> str:
 
 
 def _share(codes: str) -> str:
-    """Return the query for the share of requests whose label `code` or `status` matches."""
+    """Return the query for the fraction of requests whose `code` or `status` label matches."""
     metric = "http_requests_total"
-    everything = _each(metric)
+    total = _each(metric)
     return (
         f"({_each(metric, f'code{codes}')} or {_each(metric, f'status{codes}')} "
-        f"or 0 * {everything}) / {everything}"
+        f"or 0 * {total}) / {total}"
     )
 
 
 def _starts(what: str) -> str:
-    """P99 of one of the kubelet's two clocks for a pod's start, 0 where none has started. Each errs
-    upwards alone, so the lesser of them is judged.
+    """Return the query for the P99 of a kubelet pod startup histogram, or 0 if no pod started.
 
-    `start` (from when the kubelet first saw the pod) includes the pull of its images. `start_sli`
-    takes that off, but begins with the pod's creation, so that waiting for a node counts
-    (kubernetes#131733), and ends with a watch event after the status was written. Where the event
-    of that very write came first, it is the next one, whenever the pod is touched again: seen as
-    71 s for a pod that ran after 1.5 s (kubelet 1.36.0, pod_startup_latency_tracker.go).
+    Both histograms can only overestimate, so the check uses the lower value.
+
+    `start` is measured from when the kubelet first sees the pod, and includes image pulls.
+    `start_sli` excludes pulls, but starts at pod creation and so includes scheduling time
+    (kubernetes#131733). It ends at a watch event after the status is written. If the event for that
+    write arrives first, the timer runs until the pod's next update: 71 s was observed for a pod
+    that was running after 1.5 s (kubelet 1.36.0, pod_startup_latency_tracker.go).
     """
-    seconds = f"kubelet_pod_{what}_duration_seconds"
+    metric = f"kubelet_pod_{what}_duration_seconds"
     return (
-        f"(histogram_quantile(0.99, sum by (node, instance, le) (rate({seconds}_bucket[5m]))) >= 0 "
-        f"or 0 * sum by (node, instance) ({seconds}_count))"
+        f"(histogram_quantile(0.99, sum by (node, instance, le) (rate({metric}_bucket[5m]))) >= 0 "
+        f"or 0 * sum by (node, instance) ({metric}_count))"
     )
 
 
@@ -71,79 +72,79 @@ CATALOG: tuple[Gate, ...] = (
         name="cpu",
         query=_each("container_cpu_usage_seconds_total", _CONTAINERS),
         worse="both", ratio=1.3, ratio_down=0.5, change=0.02, unit="cores",
-        why="The same work should cost the same.",
+        why="The same workload should use the same amount of CPU.",
     ),
     _Compared(
         name="memory",
         query=f"sum by (namespace, pod) (container_memory_working_set_bytes{{{_CONTAINERS}}})",
         worse="both", ratio=1.3, ratio_down=0.25, change=32 * MIB, unit="bytes",
-        why="Young pods use less than old ones, so the lower bound is wide.",
+        why="Recently started pods use less memory, so the lower threshold is generous.",
     ),
     Gate(
         name="memory-leak", kind="trend",
         query=f"sum by (namespace, pod) (container_memory_working_set_bytes{{{_CONTAINERS}}})",
         ratio=1.1, change=8 * MIB, unit="bytes",
-        why="Growth that does not slow down, and that pods on old nodes do not show.",
+        why="Memory growth that does not slow down and does not occur on old nodes.",
     ),
     _Compared(
         name="cpu-throttled",
         query=f"{_each('container_cpu_cfs_throttled_periods_total', _CONTAINERS)} / "
         f"{_each('container_cpu_cfs_periods_total', _CONTAINERS)}",
         ratio=1.5, change=0.05, level="mean", unit="ratio",
-        why="A limit that was enough before must be enough now.",
+        why="CPU limits that were sufficient before the upgrade must still be sufficient.",
     ),
     _Compared(
         name="http-5xx", query=_share('=~"5.."'),
         ratio=1.5, change=0.001, level="mean", unit="ratio",
-        why="Errors that the service itself admits.",
+        why="Server errors reported by the service itself.",
     ),
     _Compared(
         name="http-non-2xx", query=_share('!~"2..|"'),
         ratio=1.5, change=0.01, level="mean", unit="ratio",
-        why="Redirects and refusals are answers, but a jump in them is news.",
+        why="Redirects and client errors are normal, but a sudden increase is not.",
     ),
     _Compared(
         name="http-latency",
         query=f"{_each('http_request_duration_seconds_sum')} / "
         f"{_each('http_request_duration_seconds_count')}",
         ratio=1.1, change=0.002, unit="s",
-        why="The mean moves with every request, so it tells a small change soonest.",
+        why="Every request affects the mean, so it shows small changes first.",
     ),
     _Compared(
         name="http-latency-p99",
         query=_p99("namespace, pod, le", "http_request_duration_seconds"),
         ratio=1.25, change=0.005, spread=0.1, unit="s",
-        why="What the slowest users see; coarser than the mean, by the histogram's buckets.",
+        why="Latency of the slowest requests; histogram buckets make it coarser than the mean.",
     ),
     _Compared(
         name="http-traffic", query=_each("http_requests_total"),
         worse="down", ratio_down=0.5, change=0.1, spread=0.15, unit="1/s",
-        why="New pods that get no traffic have no errors either.",
+        why="New pods that receive no traffic would otherwise pass the error checks.",
     ),
     _Compared(
         name="websocket-errors", query=_each("websocket_errors_total"),
         ratio=1.5, change=0.01, level="mean", unit="1/s",
-        why="Broken and refused connections, which no HTTP status tells.",
+        why="Dropped and refused connections, which HTTP status codes do not show.",
     ),
     _Compared(
         name="redis-latency",
         query=f"{_each('redis_commands_duration_seconds_total')} / "
         f"{_each('redis_commands_processed_total')}",
         ratio=1.25, change=0.0002, unit="s",
-        why="A store slows all that use it.",
+        why="A slow data store slows down all of its clients.",
     ),
     _Limited(
         name="restarts", limit=0.5, unit="count",
         query="sum by (namespace, pod) "
         "(increase(kube_pod_container_status_restarts_total[$window])) > 0.5 or 0 * "
         "sum by (namespace, pod) (kube_pod_container_status_restarts_total)",
-        why="A container that runs well does not restart once it has warmed up.",
+        why="A healthy container does not restart after its warm-up.",
     ),
     _Limited(
         name="out-of-memory", limit=0.5, unit="count",
         query="sum by (namespace, pod) (increase(container_oom_events_total"
         f"{{{_CONTAINERS}}}[$window]))",
-        why="Killed for memory.",
+        why="Containers that were OOM-killed.",
     ),
     _Limited(
         name="not-ready", limit=0.5, unit="ratio",
@@ -151,13 +152,13 @@ CATALOG: tuple[Gate, ...] = (
         "unless on (namespace, pod) "
         'kube_pod_status_phase{phase=~"Succeeded|Failed"} == 1 '
         "unless on (namespace, pod) kube_pod_deletion_timestamp",
-        why="Running but not ready, after its warm-up, and not on its way out.",
+        why="Pods that are not Ready after their warm-up and are not terminating.",
     ),
     _Limited(
         name="pod-start", by="node", limit=60.0, unit="s",
         query=f"{_starts('start')} < {_starts('start_sli')} or {_starts('start_sli')} "
         f"or {_starts('start')}",
-        why="What the kubelet needs for a pod; the bound is KubeletPodStartUpLatencyHigh's.",
+        why="Pod startup time in the kubelet; same threshold as KubeletPodStartUpLatencyHigh.",
     ),
     _OfCluster(
         name="api-errors", limit=0.01, unit="ratio",
@@ -169,12 +170,12 @@ CATALOG: tuple[Gate, ...] = (
         # Kubernetes 1.26 renamed the metric from "slo" to "sli".
         query=f"{_p99('le', 'apiserver_request_sli_duration_seconds', _READS)} or "
         f"{_p99('le', 'apiserver_request_slo_duration_seconds', _READS)}",
-        why="The SLO of a single object; LIST and WATCH are left out.",
+        why="The latency SLO for single-object requests; LIST and WATCH are excluded.",
     ),
     _OfCluster(
         name="api-rejected", limit=1.0, unit="1/s",
         query="sum(rate(apiserver_flowcontrol_rejected_requests_total[$window]))",
-        why="Priority and fairness turns requests away: the API servers are too few.",
+        why="API Priority and Fairness is rejecting requests: the API servers lack capacity.",
     ),
     _OfCluster(
         name="etcd-fsync", limit=0.5, unit="s",
@@ -191,12 +192,12 @@ CATALOG: tuple[Gate, ...] = (
     _OfCluster(
         name="etcd-leader", worse="down", limit=0.5, unit="count",
         query="max(etcd_server_has_leader)",
-        why="No member knows a leader.",
+        why="No etcd member has a leader.",
     ),
     _OfCluster(
         name="etcd-leader-changes", limit=4.5, unit="count",
         query="max(increase(etcd_server_leader_changes_seen_total[15m]))",
-        why="One for each member and one more is what an upgrade itself needs.",
+        why="An upgrade itself causes one leader change per member, plus one.",
     ),
     _OfCluster(
         name="dns-errors", limit=0.01, unit="ratio",
@@ -210,6 +211,6 @@ CATALOG: tuple[Gate, ...] = (
     _OfCluster(
         name="unschedulable", limit=0.5, unit="count",
         query='sum(min_over_time(scheduler_pending_pods{queue="unschedulable"}[5m]))',
-        why="Pods that find no node for 5 min; for less, some wait until theirs is back.",
+        why="Pods unschedulable for 5 min; shorter waits are normal while a node is upgraded.",
     ),
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Lines thinned for a picture."""
+"""Downsample time series for charts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ POINTS = 60
 
 
 class Curve(msgspec.Struct, frozen=True, kw_only=True):
-    """A line in at most `POINTS` points, each the mean of what it stands for."""
+    """A time series downsampled to at most `POINTS` points by averaging adjacent samples."""
 
     subject: str
     at: tuple[float, ...]

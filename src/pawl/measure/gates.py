@@ -1,12 +1,13 @@
-"""What a gate is: a measurement, what counts as worse, and how much of it is too much.
+"""Definition of a metric check: a query, the direction of a regression, and its thresholds.
 
-Three kinds:
-  compare   the level on new nodes against the level on old nodes in the same minutes, or, where no
-            old node is left and for the whole cluster, against the same hour of earlier weeks
-  trend     a level that keeps rising on new nodes while it does not on old ones (a leak)
-  limit     a bound that must not be passed twice in a row, whatever it was compared with
+There are three kinds:
 
-A difference is too much only when it passes the relative bound and the absolute one.
+- compare: Compares new nodes with old nodes over the same period. If no old node is left, or the
+  metric is cluster-wide, the control is the same hour of earlier weeks.
+- trend: Detects a value that keeps rising on new nodes but not on old nodes, such as a leak.
+- limit: Detects two consecutive samples beyond a fixed threshold.
+
+A difference is a regression only if it exceeds both the relative and the absolute threshold.
 """
 
 from __future__ import annotations
@@ -18,28 +19,35 @@ import msgspec
 from pawl.model.settings.metrics import By, GateConfig, Kind, Level, MetricsConfig, Unit, Worse
 
 WINDOW = "$window"
-"""Stands in a query for the range that rates are taken over."""
+"""Placeholder in a query for the range used in rate calculations."""
 LAG = 3
-"""Steps after it could first be measured in which nothing is called missing."""
+"""Number of query steps that a metric may be late before it is reported as missing."""
 
 
 def due_after(metrics: MetricsConfig) -> float:
-    """Seconds after a pod's start from which it must have been measured: its warm-up, and the first
-    rate of it, seen."""
+    """Return how many seconds after a pod starts its metrics must be available.
+
+    This is the sum of the warm-up, one rate window and the allowed lag.
+    """
     return metrics.warm_up + metrics.rate_window + LAG * metrics.step
 
 
 class Gate(msgspec.Struct, frozen=True, kw_only=True):
-    """One declared gate.
+    """A check of one Prometheus metric for regressions during an upgrade.
 
-    `query` is PromQL, evaluated over a range; its result has the labels namespace and pod for
-    `by="pod"` (averaged over the pods of a workload on one node), a node's label for "node" (see
-    `metrics.node_label`), and anything for "cluster", where each resulting series is judged.
-    `ratio` and `ratio_down` are treatment / control; for a trend, `ratio` is the growth allowed
-    within an hour. `change` and `limit` are in the query's unit. `level` is how samples are summed
-    up: "mean" where most of them are zero, as with errors. `spread` is how much equal nodes are
-    expected to differ, as a share of the level. `required`: no data holds the run even if this
-    was never measured.
+    Attributes:
+        query: PromQL, evaluated as a range query.
+        by: How results are grouped. "pod" requires the labels namespace and pod, and averages a
+            workload's pods on each node. "node" requires the label set in `metrics.node_label`.
+            "cluster" accepts any labels and evaluates each series separately.
+        ratio: The highest allowed treatment/control ratio. For a trend, the allowed growth per
+            hour.
+        ratio_down: The lowest allowed treatment/control ratio.
+        change: The absolute threshold for a difference, in the query's unit.
+        limit: The threshold of a limit check, in the query's unit.
+        level: How samples are aggregated. Use "mean" if most samples are zero, as with errors.
+        spread: The expected difference between identical nodes, as a fraction of the value.
+        required: Whether missing data blocks the run even if the metric has never existed.
     """
 
     name: str
@@ -62,35 +70,36 @@ class Gate(msgspec.Struct, frozen=True, kw_only=True):
         return self.name.replace("-", " ")
 
     def beyond(self, value: float) -> bool:
-        """Whether a value passes the limit (kind "limit")."""
+        """Return whether a value is beyond the threshold of a limit check."""
         return value < self.limit if self.worse == "down" else value > self.limit
 
 
 def effective(shipped: tuple[Gate, ...], changes: Mapping[str, GateConfig]) -> tuple[Gate, ...]:
-    """Return the gates in force: the shipped ones with the user's numbers, and the user's own.
+    """Apply the user's overrides and custom checks to the built-in metric checks.
 
-    Raises ValueError with a sentence for each mistake, one a line.
+    Raises:
+        ValueError: The configuration is invalid. The message lists one problem per line.
     """
     known = {g.name: g for g in shipped}
     problems: list[str] = []
     for name, change in changes.items():
-        given = {
+        values = {
             f.name: value
             for f in msgspec.structs.fields(change)
             if f.name != "enabled" and (value := getattr(change, f.name)) is not None
         }
         if not change.enabled:
             if known.pop(name, None) is None:
-                problems.append(f"metrics.gates.{name}: no such gate, so it cannot be switched off")
+                problems.append(f"metrics.gates.{name}: cannot be disabled: no such check exists")
         elif name in known:
-            known[name] = msgspec.structs.replace(known[name], **given)
+            known[name] = msgspec.structs.replace(known[name], **values)
         elif not change.query or change.kind is None:
             problems.append(
-                f"metrics.gates.{name}: is none of the shipped gates ({', '.join(known)}), so it "
+                f"metrics.gates.{name}: is not a built-in check ({', '.join(known)}), so it "
                 "needs `kind` and `query`"
             )
         else:
-            known[name] = Gate(**{"name": name, "required": True, **given})
+            known[name] = Gate(**{"name": name, "required": True, **values})
     problems += [p for g in known.values() for p in _problems(g)]
     if problems:
         raise ValueError("\n".join(problems))
@@ -98,21 +107,21 @@ def effective(shipped: tuple[Gate, ...], changes: Mapping[str, GateConfig]) -> t
 
 
 def _problems(gate: Gate) -> list[str]:
-    here = f"metrics.gates.{gate.name}"
+    setting = f"metrics.gates.{gate.name}"
     found = []
     if gate.kind != "limit" and gate.ratio <= 1:
-        found.append(f"{here}.ratio: {gate.ratio:g} allows no difference at all; write above 1")
+        found.append(f"{setting}.ratio: {gate.ratio:g} allows no difference; use a value above 1")
     if gate.kind != "limit" and gate.worse != "up" and not 0 < gate.ratio_down < 1:
-        found.append(f"{here}.ratio_down: write a number between 0 and 1, not {gate.ratio_down:g}")
+        found.append(f"{setting}.ratio_down: must be between 0 and 1, not {gate.ratio_down:g}")
     if gate.kind == "limit" and gate.worse == "both":
-        found.append(f"{here}.worse: a limit is passed upwards or downwards, not both")
+        found.append(f"{setting}.worse: must be up or down for a limit, not both")
     if gate.kind == "trend" and (gate.worse != "up" or gate.by == "cluster"):
-        found.append(f"{here}: a trend is judged upwards, by pod or by node")
+        found.append(f"{setting}: a trend needs `worse: up` and `by: pod` or `by: node`")
     return found
 
 
 def shown(value: float, unit: Unit) -> str:
-    """Return a value as a person reads it: "231 ms", "0.50 %", "312 MiB"."""
+    """Format a metric value with its unit, such as "231 ms", "0.5 %" or "312 MiB"."""
     size = abs(value)
     match unit:
         case "s":

@@ -1,4 +1,4 @@
-"""One hypothesis about one subject, and what the samples say to it. Internal to the judge."""
+"""The result of one statistical test, and helpers shared by the metric check evaluators."""
 
 from __future__ import annotations
 
@@ -12,17 +12,26 @@ from pawl.measure.gates import Gate
 from pawl.measure.series import Line, Sides, within
 
 ALPHA = 0.02
-"""Share of false discoveries accepted; 0.98 is Kayenta's confidence."""
+"""The accepted false discovery rate. It matches Kayenta's confidence level of 0.98."""
 LEAST = 8
-"""Independent samples that a side needs: with 8 on each, fully separate groups have p = 0.0001."""
+"""Minimum independent samples per side. With 8 each, fully separated groups give p = 0.0001."""
 LEAST_ALONE = 4
-"""The same for one node by itself, against a whole side: 4 against 20 can still reach 0.0001."""
+"""Minimum samples to test a single node against the control. 4 against 20 can reach p = 0.0001."""
 
 
 class Test(msgspec.Struct, frozen=True, kw_only=True):
-    """Is this subject ("" for all together) worse? `effect` is treated - control, `level` and
-    `base` are the two, in the gate's unit (an hour's growth for a trend). `counts` are independent
-    samples. `early` says why it cannot be told yet, and then the rest says nothing."""
+    """The result of testing whether new nodes are worse than the control.
+
+    Attributes:
+        subject: The tested node, or "" for all new nodes together.
+        effect: `level` minus `base`.
+        level: The value on new nodes, in the check's unit (growth per hour for a trend).
+        base: The value of the control, in the same unit.
+        beyond: Whether the effect exceeds the check's thresholds.
+        counts: The number of independent samples on new nodes and in the control.
+        smallest: The smallest detectable relative change.
+        early: Why the test could not run yet. If set, the statistics are meaningless.
+    """
 
     subject: str = ""
     p: float = 1.0
@@ -34,21 +43,23 @@ class Test(msgspec.Struct, frozen=True, kw_only=True):
     smallest: float = math.inf
     early: str = ""
     optional: bool = False
-    """Nothing is held back for it: it is not measured rather than not known yet."""
+    """Whether a skipped test is reported as absent, not inconclusive, and so does not block."""
 
 
 def adjusted(p_values: Sequence[float]) -> list[float]:
-    """Return the q-values in the order given: calling all with q <= a "found" keeps the expected
-    share of false ones among them at a (Benjamini and Hochberg 1995)."""
-    count, least = len(p_values), 1.0
+    """Convert p-values to q-values, in the same order (Benjamini and Hochberg 1995).
+
+    Treating all tests with q <= a as significant limits the expected false discovery rate to a.
+    """
+    count, minimum = len(p_values), 1.0
     q = [1.0] * count
     for above, i in enumerate(sorted(range(count), key=lambda i: -p_values[i])):
-        q[i] = least = min(least, p_values[i] * count / (count - above))
+        q[i] = minimum = min(minimum, p_values[i] * count / (count - above))
     return q
 
 
 def what(sides: Sides) -> str:
-    """Return what is judged, as the subject of a sentence."""
+    """Return the metric and its workload or group, for use at the start of a message."""
     if sides.gate.by != "cluster":
         return f"{sides.gate.title} of {sides.group}"
     return f"{sides.gate.title} ({sides.group})" if "=" in sides.group else sides.gate.title
@@ -59,7 +70,7 @@ def level(gate: Gate, values: Sequence[float]) -> float:
 
 
 def same_minutes(sides: Sides) -> Sides:
-    """Return the sides with the control cut to the minutes in which new nodes were measured."""
+    """Trim the control series to the period in which the new nodes have samples."""
     if sides.against not in ("old nodes", "same age") or not sides.treated:
         return sides
     start = min(t.at[0] for t in sides.treated)
@@ -69,10 +80,11 @@ def same_minutes(sides: Sides) -> Sides:
 
 
 def too_few(sides: Sides, counts: tuple[int, int], length: int) -> Test:
+    """Return a skipped test result that explains why there are not enough samples."""
     if not sides.control:
-        why = f"{what(sides)}: there is nothing to compare with, neither old nodes nor history."
+        why = f"{what(sides)}: there are no old nodes and no history to compare with."
     else:
-        dependent = f" ({length} neighbouring ones count as one)" if length > 1 else ""
+        dependent = f" ({length} consecutive samples count as one)" if length > 1 else ""
         why = (
             f"{what(sides)}: too few samples{dependent}: {counts[0]} on new nodes and {counts[1]} "
             f"for {sides.against}, {LEAST} of each are needed."

@@ -1,16 +1,18 @@
-"""The judge: sides in, readings out. Pure, and the same for a live run, for history and for bench.
+"""Evaluate metric checks. Live runs, backtests and benchmarks all use this pure code.
 
-A compared metric fails only when all of these hold:
-  1. the samples say so: Mann-Whitney over blocks that are long enough to be independent;
-  2. the nodes say so: the difference is larger than equal nodes differ among themselves
-     (`between`); the larger of the two p-values counts;
-  3. it survives the correction for all tests made at once (Benjamini-Hochberg);
-  4. the effect itself passes the gate's bounds, the relative and the absolute one.
-Each new node is also tested alone, so that one bad node of many is not averaged away.
+A comparison fails only if all of these conditions hold:
 
-It passes when the effect is within its bounds. It is inconclusive when there are too few samples,
-no control, or an effect beyond the bounds that the data do not prove. What was beyond its bounds
-before anything was changed is `known`: recorded, and blamed only if it got worse again.
+1. A Mann-Whitney test, over blocks of samples long enough to be independent, is significant.
+2. The difference is larger than the variation between identical nodes (`node_variance`). The larger
+of the two p-values is used.
+3. The result is still significant after the Benjamini-Hochberg correction for multiple tests.
+4. The effect exceeds both the relative and the absolute threshold of the check.
+
+Each new node is also tested separately, so that averaging does not hide a single bad node.
+
+A comparison passes if the effect is within the thresholds. It is inconclusive if there are too few
+samples, if there is no control, or if the effect exceeds the thresholds but is not significant. A
+problem that existed before the upgrade is marked `known` and fails only if it gets worse.
 """
 
 from __future__ import annotations
@@ -28,28 +30,28 @@ from pawl.measure.series import Sides, pooled
 from pawl.measure.trends import trend
 
 Told = tuple[Test, float]
-"""A test with its q-value."""
+"""A statistical test result and its q-value."""
 
 
 def judge(sides: Sequence[Sides]) -> tuple[Reading, ...]:
-    """One reading for each of `sides`, in order."""
-    cut = [same_minutes(one) for one in sides]
-    tests = [_tests(one) for one in cut]
-    known = [t for own in tests for t in own if not t.early]
-    q_values = iter(adjusted([t.p for t in known]))
-    readings = []
-    for one, own in zip(cut, tests, strict=True):
-        told = [(t, next(q_values)) for t in own if not t.early]
-        if not one.treated:
-            readings.append(_missing(one))
-        elif one.gate.kind == "limit":
-            readings.append(limit(one))
-        elif not told:
-            verdict: Verdict = "absent" if own[0].optional else "inconclusive"
-            readings.append(_made(one, verdict, own[0].early, None))
+    """Evaluate each comparison and return one result per comparison, in the same order."""
+    aligned = [same_minutes(comparison) for comparison in sides]
+    tests = [_tests(comparison) for comparison in aligned]
+    completed = [t for group_tests in tests for t in group_tests if not t.early]
+    q_values = iter(adjusted([t.p for t in completed]))
+    results = []
+    for comparison, group_tests in zip(aligned, tests, strict=True):
+        scored = [(t, next(q_values)) for t in group_tests if not t.early]
+        if not comparison.treated:
+            results.append(_missing(comparison))
+        elif comparison.gate.kind == "limit":
+            results.append(limit(comparison))
+        elif not scored:
+            verdict: Verdict = "absent" if group_tests[0].optional else "inconclusive"
+            results.append(_made(comparison, verdict, group_tests[0].early, None))
         else:
-            readings.append(_reading(one, told))
-    return tuple(readings)
+            results.append(_reading(comparison, scored))
+    return tuple(results)
 
 
 def _tests(sides: Sides) -> list[Test]:
@@ -59,62 +61,69 @@ def _tests(sides: Sides) -> list[Test]:
 
 
 def _reading(sides: Sides, told: Sequence[Told]) -> Reading:
-    proven = [(t, q) for t, q in told if t.beyond and q <= ALPHA]
-    if proven:
-        # the group as a whole where it failed, else its worst node
-        worst = min(proven, key=lambda tq: (tq[0].subject != "", tq[1]))
-        if was := _was_so(sides, worst[0]):
-            return _made(sides, "pass", was, worst, known=True)
+    significant = [(t, q) for t, q in told if t.beyond and q <= ALPHA]
+    if significant:
+        # Report the whole group if it failed, otherwise its worst node.
+        worst = min(significant, key=lambda tq: (tq[0].subject != "", tq[1]))
+        if reason := _was_so(sides, worst[0]):
+            return _made(sides, "pass", reason, worst, known=True)
         return _made(sides, "fail", _sentence(sides, worst), worst)
-    whole = next((tq for tq in told if not tq[0].subject and tq[0].beyond), told[0])
-    said = _sentence(sides, whole)
-    if whole[0].beyond:
-        said += " That is beyond the bound, but not proven: it needs more time or more nodes."
-        return _made(sides, "inconclusive", said, whole)
-    return _made(sides, "pass", said, whole)
+    overall = next((tq for tq in told if not tq[0].subject and tq[0].beyond), told[0])
+    message = _sentence(sides, overall)
+    if overall[0].beyond:
+        message += (
+            " This exceeds the threshold but is not significant: more time or nodes are needed."
+        )
+        return _made(sides, "inconclusive", message, overall)
+    return _made(sides, "pass", message, overall)
 
 
 def _was_so(sides: Sides, test: Test) -> str:
-    """Whether these very nodes were as far off from the control's before the change, as a sentence:
-    a slow disk is no fault of the new kubelet. Both are compared at that earlier time, so that a
-    busier hour excuses nothing."""
+    """Return a message if the same nodes differed as much before the upgrade, otherwise "".
+
+    For example, a slow disk is not caused by the new kubelet. The earlier difference is measured
+    against the control at that time, so a period of higher load cannot hide a regression.
+    """
     gate, up = sides.gate, test.effect > 0
-    blamed = {test.subject} if test.subject else {t.subject for t in sides.treated}
+    affected = {test.subject} if test.subject else {t.subject for t in sides.treated}
     others = {c.subject for c in sides.control}
-    past = [v for b in sides.before if b.subject in blamed for v in b.values]
-    beside = [v for b in sides.before if b.subject in others for v in b.values]
-    if min(len(past), len(beside)) < LEAST or gate.kind == "trend":
+    past = [v for b in sides.before if b.subject in affected for v in b.values]
+    control_past = [v for b in sides.before if b.subject in others for v in b.values]
+    if min(len(past), len(control_past)) < LEAST or gate.kind == "trend":
         return ""
-    was, base = level(gate, past), level(gate, beside)
-    if not beyond(gate, was - base, base, up):
+    before, base = level(gate, past), level(gate, control_past)
+    if not beyond(gate, before - base, base, up):
         return ""
-    expected = was / base * test.base if base > 0 else was
+    expected = before / base * test.base if base > 0 else before
     if beyond(gate, test.level - expected, expected, up):
         return ""
     return (
-        f"{what(sides)} is {shown(test.level, gate.unit)} beside {shown(test.base, gate.unit)}, "
-        f"and was {shown(was, gate.unit)} beside {shown(base, gate.unit)} before anything was "
-        "changed: recorded, not blamed."
+        f"{what(sides)} is {shown(test.level, gate.unit)} vs. {shown(test.base, gate.unit)}, "
+        f"and was {shown(before, gate.unit)} vs. {shown(base, gate.unit)} before the upgrade: "
+        "not counted as a regression."
     )
 
 
 def _missing(sides: Sides) -> Reading:
-    """Nothing on the new side. That something is there on the other, or was before, matters."""
+    """Return the result for a metric that has no samples on new nodes.
+
+    The result is inconclusive if old nodes or the baseline have the metric, and absent otherwise.
+    """
     if sides.control or sides.before:
-        told = (
-            "is measured on old nodes, and not on new ones"
+        problem = (
+            "has data on old nodes but not on new nodes"
             if sides.control
-            else "was measured before, and no longer is"
+            else "had data before the upgrade but has none now"
         )
-        why = f"{what(sides)} {told}: no data never passes."
+        why = f"{what(sides)} {problem}: missing data never counts as a pass."
         return _made(sides, "inconclusive", why, None)
-    held = ", and it is required" if sides.gate.required else ""
-    return _made(sides, "absent", f"{sides.gate.title} is not measured here{held}.", None)
+    suffix = ", but it is required" if sides.gate.required else ""
+    return _made(sides, "absent", f"{sides.gate.title} has no data in this cluster{suffix}.", None)
 
 
 _WHERE = {
     "old nodes": "on old nodes",
-    "same age": "on old nodes at that age",
+    "same age": "on old nodes at the same pod age",
     "earlier weeks": "in earlier weeks",
     "none": "before",
 }
@@ -125,13 +134,13 @@ def _sentence(sides: Sides, told: Told) -> str:
     where = f" on {test.subject}" if test.subject else ""
     if not where and sides.against in ("old nodes", "same age"):
         where = " on new nodes"
-    now, was = shown(test.level, gate.unit), shown(test.base, gate.unit)
+    current, baseline = shown(test.level, gate.unit), shown(test.base, gate.unit)
     if gate.kind == "trend":
-        said = f"grows by {now} an hour{where}, by {was} {_WHERE[sides.against]}"
+        summary = f"grows by {current} per hour{where}, by {baseline} {_WHERE[sides.against]}"
     else:
         change = f" ({test.effect / test.base:+.0%})" if test.base > 0 else ""
-        said = f"is {now}{where}, {was} {_WHERE[sides.against]}{change}"
-    return f"{what(sides)} {said}; q={q:.2g}, {test.counts[0]} and {test.counts[1]} samples."
+        summary = f"is {current}{where}, {baseline} {_WHERE[sides.against]}{change}"
+    return f"{what(sides)} {summary}; q={q:.2g}, {test.counts[0]} and {test.counts[1]} samples."
 
 
 def _made(

@@ -1,4 +1,7 @@
-"""Is the level on new nodes another than the control's? Samples and nodes must both say so."""
+"""Test whether a metric differs between new nodes and the control.
+
+The difference must be significant both across samples and across nodes.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from pawl.measure.series import Sides
 
 
 def compare(sides: Sides) -> list[Test]:
-    """Test all new nodes together, and each alone, in each direction that is worse."""
+    """Test the new nodes against the control, together and individually, in each bad direction."""
     gate = sides.gate
     length = robust.block_length([line.values for line in lines_of(sides)])
     new = {t.subject: robust.blocks(t.values, length) for t in sides.treated}
@@ -69,7 +72,10 @@ def _test(
 
 
 def beyond(gate: Gate, effect: float, base: float, up: bool) -> bool:
-    """Past both bounds, the relative and the absolute one, in the direction asked about."""
+    """Return whether an effect exceeds both the relative and the absolute threshold.
+
+    `up` selects whether an increase or a decrease is tested.
+    """
     if abs(effect) < gate.change or effect == 0 or (effect > 0) != up:
         return False
     if base <= 0:
@@ -86,10 +92,10 @@ def _smallest(
     nodes: int,
     controls: int,
 ) -> float:
-    """Return the relative change that would have been detected nine times of ten.
+    """Return the smallest relative change that the test would detect with 90 % power.
 
-    It is the usual sum of the two quantiles (2.05 for 2 % and 1.28 for 90 %) over the noise between
-    samples and nodes.
+    This is the standard sum of two normal quantiles (2.05 for 2 % and 1.28 for 90 %), multiplied by
+    the standard error from the variance between samples and between nodes.
     """
     if base <= 0:
         return math.inf

@@ -1,4 +1,4 @@
-"""Is a bound passed twice in a row, and was it not before?"""
+"""Evaluate limit checks: detect new violations of a fixed threshold."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from pawl.measure.reading import Reading, Verdict
 from pawl.measure.series import Line, Sides, pooled
 
 CONFIRM = 2
-"""Samples in a row beyond a limit: one may be a hiccup of the measurement."""
+"""Consecutive samples that must violate a limit. A single sample may be a measurement glitch."""
 
 
 def limit(sides: Sides) -> Reading:
-    """Fails for the first new subject that passes the limit, unless it did before, or old nodes
-    do too; recorded then, and blamed only if it got worse by the gate's ratio."""
+    """Evaluate a limit check, failing on the first new node or series that violates the limit.
+
+    A violation that also occurred before the upgrade, or also occurs on old nodes, is only
+    recorded. It fails the check only if it is worse by more than the check's ratio.
+    """
     gate = sides.gate
     known = ""
     for line in sides.treated:
@@ -26,23 +29,23 @@ def limit(sides: Sides) -> Reading:
             continue
         where = f" on {line.subject}" if gate.by != "cluster" else ""
         sign = "below" if gate.worse == "down" else "above"
-        said = (
+        message = (
             f"{what(sides)} is {shown(_worst(gate, line.values), gate.unit)}{where}, {sign} "
             f"{shown(gate.limit, gate.unit)}, {run} samples in a row"
         )
-        excuse = _excuse(gate, line, sides)
-        if not excuse:
-            return _made(sides, "fail", f"{said}.", line)
-        known = known or f"{said}; {excuse}: recorded, not blamed."
+        reason = _excuse(gate, line, sides)
+        if not reason:
+            return _made(sides, "fail", f"{message}.", line)
+        known = known or f"{message}; {reason}: not counted as a regression."
     if known:
         return _made(sides, "pass", known, sides.treated[0], known=True)
     if all(len(line.values) < CONFIRM for line in sides.treated):
         why = f"{what(sides)}: {CONFIRM} samples are needed."
         return _made(sides, "inconclusive", why, sides.treated[0])
-    sign_of = -1 if gate.worse == "down" else 1
-    line = max(sides.treated, key=lambda one: sign_of * _worst(gate, one.values))
+    direction = -1 if gate.worse == "down" else 1
+    line = max(sides.treated, key=lambda candidate: direction * _worst(gate, candidate.values))
     at_worst = shown(_worst(gate, line.values), gate.unit)
-    return _made(sides, "pass", f"{what(sides)} is at worst {at_worst}.", line)
+    return _made(sides, "pass", f"the worst value of {what(sides)} is {at_worst}.", line)
 
 
 def _worst(gate: Gate, values: Sequence[float]) -> float:
@@ -50,7 +53,7 @@ def _worst(gate: Gate, values: Sequence[float]) -> float:
 
 
 def _longest(gate: Gate, line: Line) -> int:
-    """Return the longest run of samples beyond the limit."""
+    """Return the largest number of consecutive samples that violate the limit."""
     longest = run = 0
     for value in line.values:
         run = run + 1 if gate.beyond(value) else 0
@@ -59,27 +62,33 @@ def _longest(gate: Gate, line: Line) -> int:
 
 
 def _excuse(gate: Gate, line: Line, sides: Sides) -> str:
-    """Why a passed limit is no news, "" when it is."""
-    now = _beyond(gate, line)
+    """Return why a limit violation is not attributed to the upgrade, or "" if it is."""
+    current = _beyond(gate, line)
     before = [
-        (b, "it was so before")
+        (b, "this also occurred before the upgrade")
         for b in sides.before
-        if b.subject == line.subject or gate.by == "pod"  # pods move, workloads stay
+        if b.subject == line.subject or gate.by == "pod"  # pods move between nodes
     ]
-    beside = [(c, f"it is so on {c.subject} too") for c in sides.control]
-    for other, said in [*before, *beside]:
+    on_controls = [(c, f"this also occurs on {c.subject}") for c in sides.control]
+    for other, message in [*before, *on_controls]:
         if _longest(gate, other) < CONFIRM:
             continue
-        then = _beyond(gate, other)
-        worse = now < then / gate.ratio if gate.worse == "down" else now > then * gate.ratio
+        previous = _beyond(gate, other)
+        worse = (
+            current < previous / gate.ratio
+            if gate.worse == "down"
+            else current > previous * gate.ratio
+        )
         if not worse:
-            return said
+            return message
     return ""
 
 
 def _beyond(gate: Gate, line: Line) -> float:
-    """Return how bad it was while it was beyond the limit: over an hour, the median is a good
-    minute's."""
+    """Return the median of the samples that violate the limit.
+
+    The median of all samples would hide a short violation within an otherwise healthy hour.
+    """
     return statistics.median(v for v in line.values if gate.beyond(v))
 
 

@@ -1,15 +1,14 @@
-"""The Mann-Whitney U test: are values of one group greater than those of another?
+"""The Mann-Whitney U test, which checks whether one group tends to have larger values.
 
-It looks at ranks alone, so neither a skewed latency nor a single outlier misleads it.
+The test uses only ranks, so it is robust to skewed latency distributions and outliers.
 
-Own code, about sixty lines, because the libraries that have it (scipy, and all that build on it)
-weigh 40 MB and more with numpy, for a tool whose other dependencies together weigh less. The
-tests compare it with complete enumeration, with published tables and with values that R and
-scipy print.
+It is implemented here, in about sixty lines, because scipy and numpy would add more than 40 MB,
+which is more than all of pawl's other dependencies together. The unit tests compare it with
+complete enumeration, published tables, and output from R and scipy.
 
-Sources: Mann and Whitney 1947; the exact distribution with ties by the shift algorithm
-(Streitberg and Röhmel 1986), here over doubled mid-ranks so that all sums are whole numbers;
-the variance with ties as in Lehmann, Nonparametrics, 1.4.
+Sources: Mann and Whitney 1947. The exact distribution with ties uses the shift algorithm
+(Streitberg and Röhmel 1986), over doubled mid-ranks so that all rank sums are integers. The
+variance with ties follows Lehmann, Nonparametrics, 1.4.
 """
 
 from __future__ import annotations
@@ -21,13 +20,16 @@ from collections.abc import Sequence
 import msgspec
 
 EXACT_UP_TO = 20
-"""Values in both groups together up to which the exact distribution is counted out; above it the
-normal approximation is right to a few thousandths, and below it that would not be enough."""
+"""Largest combined sample size for which the exact distribution is computed. Above this size, the
+normal approximation is accurate to a few thousandths."""
 
 
 class MannWhitney(msgspec.Struct, frozen=True, kw_only=True):
-    """`u` counts the pairs in which the first group's value is greater (a tie counts half).
-    `greater` and `less` are the one-sided p-values for the first group being so."""
+    """The result of a Mann-Whitney U test.
+
+    `u` is the number of pairs in which the first group's value is greater (a tie counts as half).
+    `greater` and `less` are the one-sided p-values for the first group being greater or smaller.
+    """
 
     u: float
     greater: float
@@ -36,7 +38,7 @@ class MannWhitney(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def mann_whitney(first: Sequence[float], second: Sequence[float]) -> MannWhitney:
-    """Compare two groups of finite numbers. Raises ValueError when one is empty."""
+    """Run the Mann-Whitney U test on two groups. Raise `ValueError` if either is empty."""
     n, m = len(first), len(second)
     if not n or not m:
         raise ValueError("the Mann-Whitney test needs at least one value on each side")
@@ -55,7 +57,7 @@ def mann_whitney(first: Sequence[float], second: Sequence[float]) -> MannWhitney
 
 
 def _doubled_ranks(values: Sequence[float]) -> tuple[list[int], list[int]]:
-    """Twice the mid-rank of each value, and the sizes of the groups of equal values."""
+    """Return twice the mid-rank of each value, and the size of each group of tied values."""
     counts = Counter(values)
     rank: dict[float, int] = {}
     below = 0
@@ -66,7 +68,7 @@ def _doubled_ranks(values: Sequence[float]) -> tuple[list[int], list[int]]:
 
 
 def _exact(doubled: Sequence[int], n: int, observed: int) -> tuple[float, float]:
-    """(P(sum >= observed), P(sum <= observed)) when any `n` of the ranks are equally likely."""
+    """Return the exact P(rank sum >= observed) and P(rank sum <= observed) for `n` random ranks."""
     ways: list[dict[int, int]] = [{0: 1}, *({} for _ in range(n))]
     for rank in doubled:
         for taken in range(n - 1, -1, -1):
@@ -74,14 +76,14 @@ def _exact(doubled: Sequence[int], n: int, observed: int) -> tuple[float, float]
             for total, count in ways[taken].items():
                 more[total + rank] = more.get(total + rank, 0) + count
     counted = ways[n]
-    everything = math.comb(len(doubled), n)
+    combinations = math.comb(len(doubled), n)
     above = sum(c for total, c in counted.items() if total >= observed)
     below = sum(c for total, c in counted.items() if total <= observed)
-    return above / everything, below / everything
+    return above / combinations, below / combinations
 
 
 def _tail(distance: float, variance: float) -> float:
-    """P(U - mean >= distance) by the normal approximation with continuity correction."""
+    """Return P(U - mean >= distance), using the normal approximation with continuity correction."""
     if variance <= 0:  # all values are equal
         return 1.0
     return 0.5 * math.erfc((distance - 0.5) / math.sqrt(2 * variance))

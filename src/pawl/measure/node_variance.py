@@ -1,9 +1,9 @@
-"""Do two groups of nodes differ more than nodes differ from each other anyway?
+"""Test whether two groups of nodes differ by more than the normal variation between nodes.
 
-Two machines of one kind are never quite equal, so with enough samples any two differ
-"significantly". What counts is the difference beside the spread between nodes. With three old
-nodes that spread is hardly known, so the observed variance is blended with an expected one, as in
-the moderated t-test (Smyth 2004): `spread` is worth `PRIOR` nodes of evidence.
+Two hosts of the same type are never exactly equal, so with enough samples any two differ
+significantly. The difference must therefore be compared with the variance between nodes. Three old
+nodes give a poor estimate of that variance, so it is blended with an expected variance, as in the
+moderated t-test (Smyth 2004). The expected `spread` has the weight of `PRIOR` nodes.
 """
 
 from __future__ import annotations
@@ -13,14 +13,17 @@ import statistics
 from collections.abc import Sequence
 
 PRIOR = 4
-"""Degrees of freedom that the expected spread counts for."""
+"""Degrees of freedom assigned to the expected variance between nodes."""
 
 
 def greater_than_nodes_differ(
     first: Sequence[float], second: Sequence[float], spread: float
 ) -> float:
-    """One-sided p-value for the first group's mean being greater. One number for each node;
-    `spread` is the standard deviation that is expected between equal nodes."""
+    """Return the one-sided p-value for the first group of nodes having a greater mean.
+
+    Each group has one value per node. `spread` is the expected standard deviation between identical
+    nodes.
+    """
     freedom = PRIOR + (len(first) - 1) + (len(second) - 1)
     squares = sum(
         sum((v - statistics.fmean(group)) ** 2 for v in group) for group in (first, second)
@@ -34,8 +37,10 @@ def greater_than_nodes_differ(
 
 
 def student_tail(t: float, freedom: int) -> float:
-    """P(T >= t) of Student's t with a whole number of degrees of freedom (Abramowitz and Stegun
-    26.7.3 and 26.7.4)."""
+    """Return P(T >= t) for Student's t-distribution with integer degrees of freedom.
+
+    See Abramowitz and Stegun, 26.7.3 and 26.7.4.
+    """
     if t < 0:
         return 1.0 - student_tail(-t, freedom)
     angle = math.atan(t / math.sqrt(freedom))

@@ -1,4 +1,4 @@
-"""Verification packs: a user's own scripts, load tests and experiments, in one file format.
+"""Verification packs: YAML files that define a user's scripts, load tests and chaos experiments.
 
     pack: shop
     checks:
@@ -7,10 +7,10 @@
       - {name: a pod dies, when: [after], chaos: pod-kill, selector: app=frontend,
          seconds: 30, run: [./steady.sh]}
 
-Each check is a command, a k6 script, or an experiment, which may have one of them that must hold
-while it lasts. What an exit code means is declared, because "the check says no" and
-"the check could not be made" are two things: the first is a fail, the second an error, and neither
-is a pass.
+Each check is a command, a k6 script, or a chaos experiment. An experiment can include a command or
+script that must succeed while the fault is active. A check declares which exit codes mean failure,
+to distinguish a check that found a problem (fail) from a check that could not run (error). Neither
+counts as a pass.
 """
 
 from __future__ import annotations
@@ -25,23 +25,30 @@ Phase = Literal["before", "during", "after"]
 Experiment = Literal[
     "pod-kill", "node-power-off", "network-delay", "network-loss", "redis-restart", "api-latency"
 ]
-K6_FAILS = {99: "its thresholds have failed", 110: "it marked itself as failed"}
-"""k6's exit codes that are a verdict; all others but 0 are errors (k6 errext/exitcodes; each was
-seen with k6 1.8.1)."""
+K6_FAILS = {99: "k6 thresholds were crossed", 110: "the k6 script marked the test as failed"}
+"""The k6 exit codes that mean a failed test. Other nonzero codes are errors (k6 errext/exitcodes;
+each was observed with k6 1.8.1)."""
 K6_THREW = ("source=stacktrace", '"source":"stacktrace"')
-"""How k6 logs an exception in an iteration, as text and as JSON. It ends with 0 all the same (seen
-with k6 1.8.1), and thresholds over what was never measured hold."""
+"""Markers of a script exception in k6's text and JSON logs. k6 still exits with 0 (observed with k6
+1.8.1), and thresholds on metrics without samples pass."""
 LAST = 4000
-"""Characters of a command's output that are kept."""
+"""Number of trailing characters of a command's output that are stored."""
 ON_MACHINE: tuple[Experiment, ...] = ("node-power-off", "network-delay", "network-loss")
 
 
 class Check(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One check. `run` and `k6` are relative to the pack's file; no shell is involved.
+    """One check in a verification pack.
 
-    `fails` are the exit codes that mean "no". `every` repeats a check of the phase "during".
-    Of an experiment: `machine` or `selector` (label=value, in `namespace`) say what it happens to,
-    `seconds` how long it lasts, `milliseconds` or `percent` how strong it is.
+    Attributes:
+        run: A command, relative to the pack file. It runs without a shell.
+        k6: A k6 script, relative to the pack file.
+        fails: The exit codes that mean the check failed.
+        every: Seconds between repetitions in the "during" phase.
+        machine: The host that a chaos experiment targets.
+        selector: The pods that a chaos experiment targets, as label=value within `namespace`.
+        seconds: The duration of the experiment.
+        milliseconds: The delay that the experiment injects.
+        percent: The packet loss that the experiment injects.
     """
 
     name: str
@@ -61,7 +68,7 @@ class Check(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     percent: Annotated[float, Meta(gt=0, le=100)] = 5.0
 
     def command(self) -> tuple[str, ...]:
-        """Return the command to run, k6 included; () for an experiment alone."""
+        """Return the check's command line, or () for an experiment without a command."""
         return ("k6", "run", "--quiet", self.k6) if self.k6 else self.run
 
 
@@ -74,7 +81,7 @@ class Pack(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """What one check said. `output` are its last lines."""
+    """The result of one verification check. `output` is the end of its command's output."""
 
     check: str
     phase: Phase
@@ -85,21 +92,24 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def final(outcomes: Iterable[Outcome]) -> tuple[Outcome, ...]:
-    """Return the outcomes of a run's checks; of those before and after it, which may be made again,
-    only how each ended last."""
-    told = tuple(outcomes)
-    last = {(o.phase, o.check): o for o in told}
-    return tuple(o for o in told if o.phase == "during" or o is last[o.phase, o.check])
+    """Return a run's check outcomes, keeping only the last attempt of "before" and "after"
+    checks."""
+    attempts = tuple(outcomes)
+    last = {(o.phase, o.check): o for o in attempts}
+    return tuple(o for o in attempts if o.phase == "during" or o is last[o.phase, o.check])
 
 
 def not_passed(outcomes: Iterable[Outcome]) -> tuple[Outcome, ...]:
-    """Return the checks of a landed run that have not passed."""
+    """Return the post-upgrade checks whose last attempt did not pass."""
     return tuple(o for o in final(outcomes) if o.phase == "after" and o.verdict != "pass")
 
 
 class Ended(msgspec.Struct, frozen=True, kw_only=True):
-    """How a command ended: `code` as the shell counts it, negative for a signal; None when it was
-    not started (`trouble` says why) or was ended at its timeout."""
+    """The result of a verification check's command.
+
+    `code` is the exit code, or the negated signal number. It is None if the command could not start
+    or timed out, in which case `trouble` gives the reason.
+    """
 
     code: int | None
     seconds: float
@@ -108,48 +118,48 @@ class Ended(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def problems(pack: Pack) -> list[str]:
-    """Every mistake in a pack, as sentences."""
+    """Validate a verification pack and return one message per problem."""
     found = []
     names = [c.name for c in pack.checks]
     for name in sorted({n for n in names if names.count(n) > 1}):
-        found.append(f"two checks are called {name!r}; give each its own name")
+        found.append(f"two checks are named {name!r}; names must be unique")
     for c in pack.checks:
-        here = f"{c.name}:"
+        prefix = f"{c.name}:"
         if c.run and c.k6:
-            found.append(f"{here} give `run` or `k6`, not both")
+            found.append(f"{prefix} set `run` or `k6`, not both")
         if not c.run and not c.k6 and c.chaos is None:
-            found.append(f"{here} does nothing; give `run`, `k6` or `chaos`")
+            found.append(f"{prefix} does nothing; set `run`, `k6` or `chaos`")
         if not c.when:
-            found.append(f"{here} `when` is empty; write before, during or after")
+            found.append(f"{prefix} `when` is empty; use before, during or after")
         if 0 in c.fails:
-            found.append(f"{here} exit code 0 is a pass and cannot be in `fails`")
+            found.append(f"{prefix} exit code 0 is a pass and cannot be in `fails`")
         if c.chaos in ON_MACHINE and not c.machine:
-            found.append(f"{here} {c.chaos} needs `machine`")
+            found.append(f"{prefix} {c.chaos} needs `machine`")
         if c.chaos == "pod-kill" and not c.selector:
-            found.append(f"{here} pod-kill needs `selector` (label=value)")
+            found.append(f"{prefix} pod-kill needs `selector` (label=value)")
     return found
 
 
 def judged(check: Check, phase: Phase, ended: Ended) -> Outcome:
-    """Return the verdict on a command that has ended."""
-    said = f"{check.name}: "
+    """Classify the result of a check's command as a pass, a failure or an error."""
+    prefix = f"{check.name}: "
     fails = tuple(K6_FAILS) if check.k6 else check.fails
     verdict: Literal["pass", "fail", "error"]
     if ended.code == 0 and check.k6 and any(sign in ended.output for sign in K6_THREW):
         verdict = "error"
-        why = f"{said}it could not be made: its script threw an exception, which k6 passes over."
+        why = f"{prefix}could not run: the script threw an exception, which k6 ignores."
     elif ended.code == 0:
-        verdict, why = "pass", f"{said}it holds."
+        verdict, why = "pass", f"{prefix}passed."
     elif ended.trouble:
-        verdict, why = "error", f"{said}it could not be made: {ended.trouble}"
+        verdict, why = "error", f"{prefix}could not run: {ended.trouble}"
     elif ended.code in fails:
-        what = K6_FAILS[ended.code] if check.k6 else "it says no"
-        verdict, why = "fail", f"{said}{what} (exit code {ended.code})."
+        reason = K6_FAILS[ended.code] if check.k6 else "failed"
+        verdict, why = "fail", f"{prefix}{reason} (exit code {ended.code})."
     elif ended.code is not None and ended.code < 0:
-        verdict, why = "error", f"{said}it could not be made: signal {-ended.code} ended it."
+        verdict, why = "error", f"{prefix}could not run: killed by signal {-ended.code}."
     else:
         verdict = "error"
-        why = f"{said}it could not be made: exit code {ended.code}, which is not one of {fails}."
+        why = f"{prefix}could not run: exit code {ended.code} is not a failure code {fails}."
     return Outcome(
         check=check.name,
         phase=phase,
@@ -161,7 +171,7 @@ def judged(check: Check, phase: Phase, ended: Ended) -> Outcome:
 
 
 def worst(outcomes: tuple[Outcome, ...]) -> Literal["pass", "fail", "error", "none"]:
-    """One word for all: a fail outweighs an error, and nothing at all is no pass."""
+    """Return the worst verdict of the checks (fail, then error, then pass), or "none" if empty."""
     for verdict in ("fail", "error", "pass"):
         if any(o.verdict == verdict for o in outcomes):
             return verdict

@@ -1,4 +1,4 @@
-"""Small pictures of a reading: a sparkline for the terminal, an SVG for the report."""
+"""Small charts of a metric check result: a terminal sparkline, and an SVG for the report."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def sparkline(values: Sequence[float], low: float, high: float, width: int) -> s
 
 
 def bounds(reading: Reading) -> tuple[float, float]:
-    """Return the lower and upper edge of the picture; zero unless all values are far above it."""
+    """Return the chart's y-axis range, which includes zero unless all values are far above it."""
     curves = [c for c in (reading.new, reading.old) if c is not None and c.values]
     values = [v for c in curves for v in c.values]
     if reading.limit is not None:
@@ -41,7 +41,7 @@ def bounds(reading: Reading) -> tuple[float, float]:
 
 
 def text(reading: Reading, width: int = 16) -> str:
-    """ "▅▅▆▇ / ▃▃▃▃": new and old on one scale."""
+    """Render sparklines for new and old nodes on the same scale, such as "▅▅▆▇ / ▃▃▃▃"."""
     low, high = bounds(reading)
     new = sparkline(reading.new.values, low, high, width) if reading.new else ""
     old = sparkline(reading.old.values, low, high, width) if reading.old else ""
@@ -49,7 +49,7 @@ def text(reading: Reading, width: int = 16) -> str:
 
 
 def svg(reading: Reading) -> str:
-    """Both lines over time; classes `new`, `old` and `bound`, so that a page's colours apply."""
+    """Render the series of new and old nodes as SVG, with CSS classes `new`, `old` and `bound`."""
     curves = [(c, css) for c, css in ((reading.old, "old"), (reading.new, "new")) if c is not None]
     if not curves:
         return ""

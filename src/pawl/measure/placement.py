@@ -1,4 +1,4 @@
-"""Which pod ran where, told from metrics: so that the same code serves a live run and history."""
+"""Derive pod placement from metrics, so that live runs and backtests use the same code."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from pawl.measure.series import Placed, Series
 
 _ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
-"""Kubernetes' alphabet for generated names: no vowels, nothing that looks like another."""
+"""The characters in generated Kubernetes names, which exclude vowels and look-alikes."""
 _HASH = re.compile(rf"-[{_ALPHABET}]{{6,10}}$")
 _TAIL = re.compile(rf"-[{_ALPHABET}]{{5}}$")
 _RUN = re.compile(r"-\d{6,}$")
@@ -24,10 +24,15 @@ def placed(
     first: float,
     lately: float,
 ) -> tuple[Placed, ...]:
-    """Pods from series with the labels namespace, pod and node (and created_by_kind,
-    created_by_name and uid, as kube_pod_info has them). A pod that was not seen after `lately` is
-    gone. `starts` are the start times of those that are there, by (namespace, pod); another one
-    started when it was first seen, or long ago if that is at `first`, where the series begin.
+    """Build pod placements from time series such as kube_pod_info.
+
+    Args:
+        series: Series with the labels namespace, pod and node, and optionally created_by_kind,
+            created_by_name and uid.
+        starts: Start times of running pods, keyed by (namespace, pod). Any other pod is assumed to
+            have started at its first sample.
+        first: The start of the queried range. A pod already present then counts as long-running.
+        lately: A pod with no sample after this time counts as deleted.
     """
     found: dict[tuple[str, str, str, str], Placed] = {}
     for s in series:
@@ -38,7 +43,7 @@ def placed(
         key = (namespace, pod, node, s.labels.get("uid", ""))
         seen = s.at[0] if s.at[0] > first else -math.inf
         until = math.inf if s.at[-1] > lately else s.at[-1]
-        if key in found:  # it got an address, say: another label, the same pod
+        if key in found:  # the same pod with changed labels, such as a newly assigned IP
             seen, until = min(seen, found[key].since), max(until, found[key].until)
         found[key] = Placed(
             namespace=namespace,
@@ -55,7 +60,7 @@ def placed(
 
 
 def workload_of(pod: str, labels: Mapping[str, str]) -> str:
-    """ "Deployment/web" of a pod: by its owner where told, else by the shape of its name."""
+    """Return a pod's workload, such as "Deployment/web", from its owner labels or its name."""
     kind, name = labels.get("created_by_kind", ""), labels.get("created_by_name", "")
     if not name or name == "<none>":
         bare = _TAIL.sub("", pod)

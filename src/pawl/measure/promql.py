@@ -1,4 +1,4 @@
-"""PromQL queries that are asked of fewer series than they name."""
+"""Add label matchers to the selectors of a PromQL query."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ _TOKEN = re.compile(
     re.X | re.S,
 )
 _LABELS = ("by", "without", "on", "ignoring", "group_left", "group_right")
-"""Words that a list of labels may follow."""
+"""PromQL keywords that can be followed by a list of labels."""
 _WORDS = frozenset({*_LABELS, "and", "or", "unless", "atan2", "bool", "offset", "inf", "nan"})
 _CLOSE = {"{": "}", "[": "]", "(": ")"}
 
 
 def narrowed(query: str, labels: Mapping[str, str]) -> str:
-    """Return the query with each of its selectors narrowed to series that have these labels."""
+    """Add equality matchers for these labels to every selector in the query."""
     if not labels:
         return query
-    wanted = ",".join(f"{k}={json.dumps(v, ensure_ascii=False)}" for k, v in labels.items())
+    matchers = ",".join(f"{k}={json.dumps(v, ensure_ascii=False)}" for k, v in labels.items())
     tokens = [(str(m.lastgroup), m[0]) for m in _TOKEN.finditer(query)]
-    made: list[str] = []
+    parts: list[str] = []
     last, until = "", ""
-    """The last word or mark, and the mark that ends what is passed over."""
+    """The previous token, and the closing bracket of the section being skipped."""
     for i, (kind, text) in enumerate(tokens):
-        made.append(text)
+        parts.append(text)
         if kind == "space":
             continue
         if until:
@@ -38,10 +38,10 @@ def narrowed(query: str, labels: Mapping[str, str]) -> str:
         elif text in ("{", "[") or (text == "(" and last in _LABELS):
             until = _CLOSE[text]
             if text == "{":
-                made.append(f"{wanted},")
+                parts.append(f"{matchers},")
         elif kind == "name" and text.lower() not in _WORDS:
             following = next((t.lower() for k, t in tokens[i + 1 :] if k != "space"), "")
             if following not in ("(", "{", "by", "without"):
-                made.append(f"{{{wanted}}}")
+                parts.append(f"{{{matchers}}}")
         last = text.lower()
-    return "".join(made)
+    return "".join(parts)

@@ -1,4 +1,4 @@
-"""What the judge says: one reading for each gate and group, and one judgement for all."""
+"""Results of metric checks: one result per check and group, and an overall evaluation."""
 
 from __future__ import annotations
 
@@ -16,12 +16,17 @@ WORST_FIRST: tuple[Verdict, ...] = ("fail", "inconclusive", "pass", "absent")
 
 
 class Reading(msgspec.Struct, frozen=True, kw_only=True):
-    """One gate's answer for one group.
+    """The result of one metric check for one group, such as a workload.
 
-    `why` is a sentence with the numbers. `treated` and `control` are levels in `unit`, None where
-    there is none. `p` is before and `q` after the correction for many tests. `smallest` is the
-    smallest relative change that these data could have told. `subject` names the worst node of
-    a failure that is not the whole group's. `known` marks what was as bad before.
+    Attributes:
+        why: An explanation that includes the measured values.
+        subject: The worst node, if the failure does not affect the whole group.
+        treated: The value on new nodes in `unit`, or None if there is no data.
+        control: The value of the control in `unit`, or None if there is no data.
+        p: The p-value before the correction for multiple tests.
+        q: The p-value after that correction.
+        smallest: The smallest relative change that this data could have detected.
+        known: Whether the problem already existed before the upgrade.
     """
 
     gate: str
@@ -50,14 +55,17 @@ class Reading(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def change(self) -> float | None:
-        """Relative: 0.2 is 20 % more than the control."""
+        """Return the change relative to the control, where 0.2 means 20 % higher."""
         if self.treated is None or self.control is None or not self.control:
             return None
         return self.treated / self.control - 1
 
 
 class Judgement(msgspec.Struct, frozen=True, kw_only=True):
-    """All readings of one moment. `errors` are sources that could not be read: never a pass."""
+    """The results of all metric checks at one point in time, with an overall verdict.
+
+    `errors` lists the failed queries. An evaluation with errors never passes.
+    """
 
     at: float
     since: float
@@ -72,8 +80,8 @@ class Judgement(msgspec.Struct, frozen=True, kw_only=True):
 
 
 COVERED = 0.5
-"""A gate is told from its workloads when at least this share of them could be judged: a new pod
-without a past or a neighbour shall not hold a whole cluster."""
+"""Fraction of workloads that need a conclusive result for a metric check to be conclusive. This
+prevents one new pod without history or peers from blocking the whole cluster."""
 
 
 def sum_up(
@@ -84,44 +92,47 @@ def sum_up(
     errors: Sequence[str] = (),
     accepted: frozenset[str] = frozenset(),
 ) -> Judgement:
-    """One verdict. `accepted` are the keys (gate/group) that a person has taken note of and gone
-    on with: recorded, not blamed again."""
-    live = [r for r in readings if r.key not in accepted]
-    failed = [r for r in live if r.verdict == "fail"]
+    """Combine the results of all metric checks into one verdict.
+
+    `accepted` holds the keys (check/group) of failures that an operator acknowledged by resuming.
+    They are still recorded but no longer affect the verdict.
+    """
+    active = [r for r in readings if r.key not in accepted]
+    failed = [r for r in active if r.verdict == "fail"]
     verdict: Verdict
     if failed:
         worst = min(failed, key=lambda r: r.q if r.q is not None else 0.0)
         more = f" And {len(failed) - 1} more." if len(failed) > 1 else ""
         verdict, why = "fail", f"{worst.why}{more}"
     elif errors:
-        verdict, why = "inconclusive", f"the measurements could not be read: {errors[0]}"
-    elif unclear := _unclear(live):
-        more = f" And {len(unclear) - 1} more." if len(unclear) > 1 else ""
-        verdict, why = "inconclusive", f"{unclear[0]}{more}"
-    elif not any(r.verdict == "pass" for r in live):
+        verdict, why = "inconclusive", f"the metrics are unavailable: {errors[0]}"
+    elif inconclusive := _unclear(active):
+        more = f" And {len(inconclusive) - 1} more." if len(inconclusive) > 1 else ""
+        verdict, why = "inconclusive", f"{inconclusive[0]}{more}"
+    elif not any(r.verdict == "pass" for r in active):
         verdict = "inconclusive"
-        why = "nothing was measured: no gate has data, and no data never passes."
-        if readings and len(live) < len(readings) and not live:
-            verdict, why = "pass", "all that could be told is accepted."
+        why = "no metric check has data, and missing data never counts as a pass."
+        if readings and len(active) < len(readings) and not active:
+            verdict, why = "pass", "an operator has accepted all results."
     else:
-        passed = sum(r.verdict == "pass" for r in live)
-        gates = len({r.gate for r in live if r.verdict == "pass"})
-        verdict, why = "pass", f"{gates} gates pass, over {passed} comparisons."
+        passed = sum(r.verdict == "pass" for r in active)
+        gates = len({r.gate for r in active if r.verdict == "pass"})
+        verdict, why = "pass", f"{gates} metric checks passed, over {passed} comparisons."
     return Judgement(
         at=at, since=since, verdict=verdict, why=why, readings=tuple(readings), errors=tuple(errors)
     )
 
 
 def _unclear(readings: Sequence[Reading]) -> list[str]:
-    """One sentence for each gate that cannot be told."""
+    """Return one explanation for each metric check that is inconclusive."""
     found = []
     for gate in dict.fromkeys(r.gate for r in readings):
-        own = [r for r in readings if r.gate == gate]
-        open_ones = [r for r in own if r.verdict == "inconclusive"]
-        absent = [r for r in own if r.verdict == "absent" and r.required]
-        told = sum(r.verdict == "pass" for r in own)
+        check_results = [r for r in readings if r.gate == gate]
+        inconclusive = [r for r in check_results if r.verdict == "inconclusive"]
+        absent = [r for r in check_results if r.verdict == "absent" and r.required]
+        passed = sum(r.verdict == "pass" for r in check_results)
         if absent:
             found.append(absent[0].why)
-        elif open_ones and told < COVERED * (told + len(open_ones)):
-            found.append(open_ones[0].why)
+        elif inconclusive and passed < COVERED * (passed + len(inconclusive)):
+            found.append(inconclusive[0].why)
     return found

@@ -1,9 +1,11 @@
-"""Would the judge have cried wolf? Past windows in which nothing was upgraded, judged as if it had
-been: some of the nodes are called new, in turn, and every fail is a false alarm.
+"""Measure the false alarm rate of metric checks by replaying past windows without an upgrade.
 
-A window counts as it would in a run: the judge looks at it again and again as it grows, and a fail
-counts when the next look says it too. A rate of 0 in n windows bounds the true rate only to about
-3 / n, so few windows prove little, and that is said.
+In each window, a different subset of the nodes is treated as new, so every failure is a false
+alarm. As in a real run, the window is evaluated repeatedly as it grows, and a failure counts only
+if the next poll confirms it.
+
+Zero false alarms in n windows only bounds the true rate to about 3 / n, so a minimum number of
+windows is required.
 """
 
 from __future__ import annotations
@@ -23,16 +25,16 @@ from pawl.measure.rules import Rule
 from pawl.measure.series import WARM_UP, Line, Sides, within
 
 SPAN = 1200.0
-"""Seconds of one window: what a canary's soak takes with its warm-up."""
+"""Length of one backtest window in seconds, equal to a canary soak including its warm-up."""
 LOOK = 120.0
 ENOUGH = 20
-"""Windows from which a rate may be believed."""
+"""Minimum number of conclusive windows for a reliable false alarm rate."""
 STALE = 30 * 24 * 3600.0
-"""After a month a proof is old: the workloads are others by then."""
+"""A backtest expires after a month, because workloads change over time."""
 
 
 class Window(msgspec.Struct, frozen=True, kw_only=True):
-    """One past window. `outcome` is what a run would have met: "fail" is a false alarm."""
+    """The result of one backtest window. An `outcome` of "fail" is a false alarm."""
 
     start: float
     end: float
@@ -44,7 +46,7 @@ class Window(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class History(msgspec.Struct, frozen=True, kw_only=True):
-    """All windows. `gates` is the digest of what was judged by."""
+    """The results of a backtest. `gates` is the digest of the tested check configuration."""
 
     at: float
     gates: str
@@ -61,7 +63,8 @@ class History(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def rate(self) -> float | None:
-        """Share of judged windows with a false alarm; None when none could be judged."""
+        """Return the fraction of conclusive windows with a false alarm, or None if there are
+        none."""
         return self.alarms / self.judged if self.judged else None
 
     @property
@@ -73,43 +76,49 @@ class History(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def digest(gates: Sequence[Gate], rules: Sequence[Rule], more: object = None) -> str:
-    """Return the digest of these gates and rules with their numbers; a proof holds for it alone."""
+    """Hash the metric checks and alerting rules. A backtest is valid only for the same digest."""
     data = msgspec.json.encode([list(gates), list(rules), more], order="sorted")
     return hashlib.sha256(data).hexdigest()
 
 
 def unproven(history: History | None, gates: str, allowed: float, now: float) -> str:
-    """Why these gates may not block yet, as a sentence; "" when they are proven."""
-    how = "`pawl verify --history` replays them over the past"
+    """Return why the metric checks may not pause a run yet, or "" if their backtest is valid.
+
+    Args:
+        gates: The digest of the current check configuration.
+        allowed: The highest acceptable false alarm rate, as a fraction.
+    """
+    hint = "run `pawl verify --history` to backtest them"
     if history is None:
-        return f"the gates have not been proven: {how}."
+        return f"the metric checks have not been backtested: {hint}."
     if history.gates != gates:
-        return f"the gates were changed since they were proven: {how}."
+        return f"the metric checks have changed since the last backtest: {hint}."
     if now - history.at > STALE:
-        return f"the proof of the gates is {(now - history.at) / 86400:.0f} days old: {how}."
+        days = (now - history.at) / 86400
+        return f"the backtest of the metric checks is {days:.0f} days old: {hint}."
     if history.judged < ENOUGH:
         return (
-            f"only {history.judged} past windows could be judged, {ENOUGH} are needed to believe "
-            f"a rate: {how}."
+            f"the metric checks were conclusive in only {history.judged} past windows, and "
+            f"{ENOUGH} are needed for a reliable false alarm rate: {hint}."
         )
     if history.rate is not None and history.rate > allowed:
         return (
-            f"the gates failed for nothing in {history.alarms} of {history.judged} past windows "
-            f"({history.rate:.1%}; {allowed:.1%} are allowed): widen "
-            f"{', '.join(history.by_gate)} in metrics.gates, then prove them again."
+            f"the metric checks raised false alarms in {history.alarms} of {history.judged} past "
+            f"windows ({history.rate:.1%}; the limit is {allowed:.1%}): relax "
+            f"{', '.join(history.by_gate)} in metrics.gates, then backtest again."
         )
     return ""
 
 
 def windows(now: float, count: int, days: float) -> list[tuple[float, float]]:
-    """(start, end) of `count` windows, spread evenly over the last `days`, at all times of day."""
-    stretch = days * 24 * 3600.0 / max(count, 1)
-    ends = [now - i * stretch for i in range(count)]
-    return [(end - SPAN, end) for end in ends if stretch >= SPAN or end == now]
+    """Return the (start, end) times of `count` windows spread evenly over the last `days` days."""
+    spacing = days * 24 * 3600.0 / max(count, 1)
+    ends = [now - i * spacing for i in range(count)]
+    return [(end - SPAN, end) for end in ends if spacing >= SPAN or end == now]
 
 
 def called_new(nodes: Sequence[str], turn: int) -> tuple[str, ...]:
-    """Which nodes are called new this time: half of them and a single canary, in turn."""
+    """Choose the nodes to treat as new, alternating between half of them and a single canary."""
     ordered = sorted(nodes)
     if len(ordered) < 2:
         return ()
@@ -127,22 +136,22 @@ def replay(
     *,
     warm_up: float = WARM_UP,
 ) -> Window:
-    """Judge one window as a run would, look by look."""
+    """Evaluate one past window poll by poll, as a real run would."""
     before: dict[str, Reading] = {}
     last = None
     for now in _looks(start + warm_up, end):
-        readings = judge([_until(one, now) for one in sides])
-        last = sum_up([*readings, *rules], at=now, since=start, errors=errors)
+        results = judge([_until(comparison, now) for comparison in sides])
+        last = sum_up([*results, *rules], at=now, since=start, errors=errors)
         failed = {r.key: r for r in last.failed}
-        again = [r for key, r in failed.items() if key in before]
-        if again:
+        confirmed = [r for key, r in failed.items() if key in before]
+        if confirmed:
             return Window(
                 start=start,
                 end=end,
                 called_new=new,
                 outcome="fail",
-                why=again[0].why,
-                failed=tuple(again),
+                why=confirmed[0].why,
+                failed=tuple(confirmed),
                 comparisons=len(sides),
             )
         before = failed
@@ -169,7 +178,7 @@ def _looks(start: float, end: float) -> Iterator[float]:
 
 def _until(sides: Sides, now: float) -> Sides:
     def cut(lines: tuple[Line, ...]) -> tuple[Line, ...]:
-        made = (within(line, float("-inf"), now) for line in lines)
-        return tuple(line for line in made if line.at)
+        trimmed = (within(line, float("-inf"), now) for line in lines)
+        return tuple(line for line in trimmed if line.at)
 
     return msgspec.structs.replace(sides, treated=cut(sides.treated), control=cut(sides.control))

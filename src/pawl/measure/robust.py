@@ -1,4 +1,4 @@
-"""Robust descriptions of samples: level, spread, shift, slope, and how many are independent."""
+"""Robust statistics for metric samples: shift, slope, trend and autocorrelation."""
 
 from __future__ import annotations
 
@@ -8,25 +8,26 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 PAIRS = 40_000
-"""Pairwise differences computed at most; longer samples are thinned evenly first."""
+"""Maximum number of pairwise differences to compute. Longer inputs are downsampled evenly."""
 LONGEST_BLOCK = 8
 
 
 def shift(first: Sequence[float], second: Sequence[float]) -> float:
-    """Hodges-Lehmann: the median of all differences first - second."""
+    """Return the Hodges-Lehmann estimate: the median of all pairwise differences first - second."""
     a, b = _thinned(first), _thinned(second)
     return statistics.median(x - y for x in a for y in b)
 
 
 def _thinned(values: Sequence[float]) -> Sequence[float]:
-    most = math.isqrt(PAIRS)
-    if len(values) <= most:
+    limit = math.isqrt(PAIRS)
+    if len(values) <= limit:
         return values
-    return [values[i * len(values) // most] for i in range(most)]
+    return [values[i * len(values) // limit] for i in range(limit)]
 
 
 def slope(times: Sequence[float], values: Sequence[float]) -> float:
-    """Theil-Sen: the median slope over all pairs of points, in units of value per second."""
+    """Return the Theil-Sen slope: the median slope over all pairs of points, in units per
+    second."""
     slopes = [
         (values[j] - values[i]) / (times[j] - times[i])
         for i in range(len(values))
@@ -37,8 +38,11 @@ def slope(times: Sequence[float], values: Sequence[float]) -> float:
 
 
 def rising(values: Sequence[float]) -> float:
-    """Mann-Kendall: the one-sided p-value for a rise, by the normal approximation with ties.
-    1.0 below four values, from which nothing can be told."""
+    """Return the one-sided Mann-Kendall p-value for an upward trend.
+
+    Uses the normal approximation with a correction for ties. Returns 1.0 for fewer than four
+    values.
+    """
     n = len(values)
     if n < 4:
         return 1.0
@@ -53,25 +57,30 @@ def rising(values: Sequence[float]) -> float:
 
 
 def persistence(samples: Sequence[Sequence[float]]) -> float:
-    """Lag-1 autocorrelation, pooled over the samples, each around its own straight line (so that
-    a trend is not taken for it). 0 when there is nothing to tell it from; never negative."""
+    """Return the pooled lag-1 autocorrelation of several series, clamped to [0, 0.99].
+
+    Each series is detrended first, so a trend is not mistaken for autocorrelation. Returns 0 if
+    there is not enough data.
+    """
     product = square = 0.0
     for values in samples:
-        rest = _detrended(values)
-        product += sum(a * b for a, b in pairwise(rest))
-        square += sum(v * v for v in rest[:-1])
+        residuals = _detrended(values)
+        product += sum(a * b for a, b in pairwise(residuals))
+        square += sum(v * v for v in residuals[:-1])
     return min(max(product / square, 0.0), 0.99) if square > 0 else 0.0
 
 
 def block_length(samples: Sequence[Sequence[float]]) -> int:
-    """How many neighbouring samples make one that is nearly independent of the next:
-    (1 + r) / (1 - r), the variance inflation of a first-order autoregressive series."""
+    """Return how many consecutive samples to average to get nearly independent values.
+
+    This is (1 + r) / (1 - r), the variance inflation of a first-order autoregressive series.
+    """
     r = persistence(samples)
     return max(1, min(LONGEST_BLOCK, math.ceil((1 + r) / (1 - r) - 0.5)))
 
 
 def blocks(values: Sequence[float], length: int) -> list[float]:
-    """Means of neighbouring samples; a rest shorter than half a block is left out."""
+    """Average each block of `length` samples, dropping a remainder shorter than half a block."""
     return [
         statistics.fmean(part)
         for start in range(0, len(values), length)
@@ -84,5 +93,5 @@ def _detrended(values: Sequence[float]) -> list[float]:
     if n < 3:
         return []
     middle, mean = (n - 1) / 2, statistics.fmean(values)
-    steep = sum((i - middle) * (v - mean) for i, v in enumerate(values)) / (n * (n * n - 1) / 12)
-    return [v - mean - steep * (i - middle) for i, v in enumerate(values)]
+    gradient = sum((i - middle) * (v - mean) for i, v in enumerate(values)) / (n * (n * n - 1) / 12)
+    return [v - mean - gradient * (i - middle) for i, v in enumerate(values)]

@@ -1,11 +1,13 @@
-"""Alerting rules as gates: their expressions, not their notifications.
+"""Use the expressions of Prometheus alerting rules as metric checks.
 
-Nearly every useful rule of kubernetes-mixin waits `for: 15m` before it fires, and the swap of a
-machine takes three. So the expression itself is evaluated, and two samples in a row are enough.
-Of a workload it must be true for as long as a pod warms up: what moves is Pending for a while, and
-its Deployment short of a replica (KubePodNotReady, KubeDeploymentReplicasMismatch). A rule whose
-expression is empty proves nothing (that is what no data looks like too), so a silent rule never
-counts as a pass.
+Most useful kubernetes-mixin rules wait `for: 15m` before they fire, but upgrading a host takes
+about three minutes. pawl therefore evaluates the expression itself and fails after two consecutive
+true samples.
+
+An expression about a workload must stay true for the pod warm-up period, because a rescheduled pod
+is briefly Pending and its Deployment is short of a replica (KubePodNotReady,
+KubeDeploymentReplicasMismatch). An empty result looks the same as missing data, so an inactive rule
+never counts as a pass.
 """
 
 from __future__ import annotations
@@ -23,18 +25,21 @@ from pawl.measure.series import Line, Series, between
 from pawl.model.plural import counted
 
 MOVING = frozenset({"pod", "instance", "node", "uid", "pod_ip", "host_ip", "endpoint", "id"})
-"""Labels that change when a pod moves: without them, the same trouble is told from a new one."""
+"""Labels that change when a pod moves. They are ignored when matching an alert to earlier ones."""
 WORKLOADS = frozenset(
     {"pod", "container", "deployment", "statefulset", "daemonset", "replicaset", "job_name"}
 )
-"""Labels of what an upgrade moves; a series with one of them tells of a workload."""
+"""Labels that mark a series as describing a workload, which an upgrade may reschedule."""
 HUSHED = frozenset({"info", "none"})
-"""Severities that nobody is woken for."""
+"""Alert severities that do not page anyone."""
 
 
 class Rule(msgspec.Struct, frozen=True, kw_only=True):
-    """An alerting rule. `hold` is its `for` in seconds, which is not waited for; `source` the file
-    that it comes from, or "server"."""
+    """A Prometheus alerting rule.
+
+    `hold` is the rule's `for` duration in seconds, which pawl does not wait for. `source` is the
+    name of the rule file, or "server".
+    """
 
     name: str
     expr: str
@@ -58,38 +63,48 @@ def judge_rule(
     raised: bool = False,
     warm_up: float = 0.0,
 ) -> Reading:
-    """`now` and `before` are the expression's series, with points where it was true. `excused`:
-    until when alerts about a machine are expected, because it was worked on, by its names and
-    addresses. `raised`: work on any machine raises this one, which may name none (TargetDown).
-    `warm_up` is how long a workload's trouble may last, in seconds, unless the rule's own `for` is
-    shorter.
+    """Fail if an alerting rule's expression has become true since the upgrade started.
+
+    Args:
+        now: The expression's series during the upgrade, with a point wherever it was true.
+        before: The expression's series from before the upgrade.
+        step: Seconds between samples.
+        excused: Until when alerts about a host are expected, keyed by host name and address.
+        raised: Whether upgrading any host triggers this alert, even if the alert has no host label
+            (such as TargetDown).
+        warm_up: Seconds that an alert about a workload is tolerated, unless the rule's `for`
+            duration is shorter.
     """
     unexpected = (_after_work(s, excused or {}, raised) for s in now)
-    true = [s for s in unexpected if _lasts(s, step, _patience(rule, s, warm_up))]
-    was = Counter(_trouble(s) for s in before if _lasts(s, step))
+    active = [s for s in unexpected if _lasts(s, step, _patience(rule, s, warm_up))]
+    preexisting = Counter(_trouble(s) for s in before if _lasts(s, step))
     fresh = []
-    for series in true:
-        if was[_trouble(series)] > 0:
-            was[_trouble(series)] -= 1
+    for series in active:
+        if preexisting[_trouble(series)] > 0:
+            preexisting[_trouble(series)] -= 1
         else:
             fresh.append(series)
     if fresh and not rule.hushed:
         first = fresh[0]
         more = f" and {len(fresh) - 1} more" if len(fresh) > 1 else ""
-        what = f" ({rule.summary})" if rule.summary else ""
+        summary = f" ({rule.summary})" if rule.summary else ""
         why = (
-            f"the expression of {rule.name}{what} is true for {_told(first)}{more}, "
+            f"the expression of {rule.name}{summary} is true for {_told(first)}{more}, "
             f"{counted(len(first.at), 'sample')}; the alert itself would wait "
             f"{rule.hold / 60:.0f} min."
         )
         return _made(rule, _told(first), "fail", why, first)
     if fresh:
-        why = f"{rule.name} is true for {_told(fresh[0])}; its severity asks nobody."
+        why = f"{rule.name} is true for {_told(fresh[0])}, but its severity is informational."
         return _made(rule, "", "absent", why, fresh[0])
-    if true:
-        why = f"{rule.name} is true for {_told(true[0])}, and was before: recorded, not blamed."
-        return _made(rule, "", "absent", why, true[0], known=True)
-    return _made(rule, "", "absent", f"{rule.name} is not true, which alone proves nothing.", None)
+    if active:
+        why = (
+            f"{rule.name} is true for {_told(active[0])}, as it was before the upgrade: "
+            "not counted as a regression."
+        )
+        return _made(rule, "", "absent", why, active[0], known=True)
+    why = f"{rule.name} is inactive, which does not count as a pass."
+    return _made(rule, "", "absent", why, None)
 
 
 def _patience(rule: Rule, series: Series, warm_up: float) -> float:
@@ -110,9 +125,9 @@ def _lasts(series: Series, step: float, least: float = 0.0) -> bool:
 
 
 def _after_work(series: Series, excused: Mapping[str, float], raised: bool) -> Series:
-    """Return the series without the time in which work on its machine explains it."""
-    told = [series.labels.get(key, "") for key in ("node", "instance", "host", "nodename")]
-    names = {name for value in told if value for name in (value, value.rsplit(":", 1)[0])}
+    """Drop the samples from the period in which the upgrade of a host explains the alert."""
+    host_labels = [series.labels.get(key, "") for key in ("node", "instance", "host", "nodename")]
+    names = {name for value in host_labels if value for name in (value, value.rsplit(":", 1)[0])}
     if raised and not names:
         names = {*excused}
     until = max((excused[name] for name in names & excused.keys()), default=None)
@@ -125,8 +140,8 @@ def _trouble(series: Series) -> tuple[tuple[str, str], ...]:
 
 def _told(series: Series) -> str:
     hidden = {"__name__", "alertname", "alertstate", "severity", "job", "prometheus"}
-    told = [f"{k}={v}" for k, v in sorted(series.labels.items()) if k not in hidden and v]
-    return ", ".join(told[:4]) or "the cluster"
+    pairs = [f"{k}={v}" for k, v in sorted(series.labels.items()) if k not in hidden and v]
+    return ", ".join(pairs[:4]) or "the cluster"
 
 
 def _made(

@@ -1,4 +1,4 @@
-"""Measured series, and how they are laid out for the judge: by workload, by node, by side."""
+"""Time series types, and their grouping by workload, by node, and into new and old nodes."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from pawl.model.plural import counted
 Control = Literal["old nodes", "same age", "earlier weeks", "none"]
 WHOLE = "the cluster"
 WARM_UP = 120.0
-"""Seconds after its start in which a pod is not judged: the default of `metrics.warm_up`."""
+"""Seconds after its start during which a pod is not evaluated (default of `metrics.warm_up`)."""
 TREND = 2.5
-"""How many times that for a trend: what fills after a start must have filled for the most part."""
+"""Warm-up multiplier for trend checks, so that caches have mostly filled after a pod starts."""
 
 
 class Series(msgspec.Struct, frozen=True, kw_only=True):
-    """One series: labels and points. `at` rises, in seconds since the epoch; no value is NaN."""
+    """A labeled time series. `at` holds ascending Unix timestamps, and no value is NaN."""
 
     labels: dict[str, str]
     at: tuple[float, ...]
@@ -30,7 +30,7 @@ class Series(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Line(msgspec.Struct, frozen=True, kw_only=True):
-    """What one subject did: a node, or one earlier week."""
+    """The time series of one node, or of one earlier week."""
 
     subject: str
     at: tuple[float, ...]
@@ -38,9 +38,11 @@ class Line(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Placed(msgspec.Struct, frozen=True, kw_only=True):
-    """A pod, the workload that it belongs to ("shop/Deployment/web"), its node, and since when.
-    `until` is when it was last seen there, infinity while it is there. A pod of a StatefulSet that
-    has moved is two of these: its name went with it.
+    """The node that a pod ran on, and the period during which it ran there.
+
+    `workload` has the form "shop/Deployment/web". `until` is when the pod was last seen, or
+    infinity if it is still running. A rescheduled StatefulSet pod keeps its name, so it has two
+    placements.
     """
 
     namespace: str
@@ -52,8 +54,10 @@ class Placed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Split(msgspec.Struct, frozen=True, kw_only=True):
-    """Which nodes are new and which are old, and which pods ran where. `turned`: when a new node
-    became new, where that was in place; before, it was an old one."""
+    """The new nodes, the old nodes, and the placement of pods on them.
+
+    `turned` holds the time of each in-place upgrade. Before that time, the node counts as old.
+    """
 
     new: frozenset[str]
     old: frozenset[str]
@@ -65,20 +69,20 @@ class Split(msgspec.Struct, frozen=True, kw_only=True):
         return self.new | self.old
 
     def parts(self, node: str, series: Series) -> Iterator[tuple[bool, Series]]:
-        """(whether it is of a new node, the series or its part)."""
-        turned = self.turned.get(node) if node in self.new else None
-        if turned is None:
+        """Yield (is_new, series) pairs, splitting the series at the node's in-place upgrade."""
+        upgrade_time = self.turned.get(node) if node in self.new else None
+        if upgrade_time is None:
             yield node in self.new, series
         else:
-            yield True, between(series, turned, math.inf)
-            yield False, between(series, -math.inf, turned)
+            yield True, between(series, upgrade_time, math.inf)
+            yield False, between(series, -math.inf, upgrade_time)
 
 
 class Sides(msgspec.Struct, frozen=True, kw_only=True):
-    """What one gate has to compare for one group (a workload, the nodes, or the whole cluster).
+    """The data that one metric check compares for a workload, the nodes, or the whole cluster.
 
-    `before` is the treated subjects' own past, from before anything was changed: what was bad then
-    is recorded, not blamed.
+    `treated` holds the series of new nodes. `before` holds the baseline from before the upgrade,
+    which is used to recognize existing problems.
     """
 
     gate: Gate
@@ -90,8 +94,11 @@ class Sides(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def finite(at: Iterable[float], values: Iterable[float]) -> tuple[tuple[float, ...], ...]:
-    """(at, values) without what is not a number: NaN is no data, and no data is not zero.
-    Nor is what no measurement reaches, and whose square would be infinite."""
+    """Return (timestamps, values) without NaN and extreme values.
+
+    NaN means missing data and must not be treated as zero. Values of magnitude 1e30 or more are not
+    real measurements and could overflow in later calculations.
+    """
     pairs = [(t, v) for t, v in zip(at, values, strict=True) if abs(v) < 1e30]
     return tuple(t for t, _ in pairs), tuple(v for _, v in pairs)
 
@@ -104,8 +111,10 @@ def arrange(
     node_label: str = "node",
     warm_up: float = WARM_UP,
 ) -> dict[str, tuple[tuple[Line, ...], tuple[Line, ...]]]:
-    """(on new nodes, on old nodes) by group. Pods in their warm-up are left out, and series that
-    belong to no known pod or node are passed over."""
+    """Group query results by workload or node into (series on new nodes, series on old nodes).
+
+    Samples from a pod's warm-up period are dropped, as are series of unknown pods and nodes.
+    """
     if gate.by == "cluster":
         return {
             _name(s, alone=len(series) == 1): (
@@ -129,30 +138,30 @@ def arrange(
             for i, place in enumerate(places):
                 if place.node in split.nodes:
                     end = places[i + 1].since if i + 1 < len(places) else math.inf
-                    grown = between(s, place.since + young(gate, warm_up), end)
-                    for new, part in split.parts(place.node, grown):
+                    warmed_up = between(s, place.since + young(gate, warm_up), end)
+                    for new, part in split.parts(place.node, warmed_up):
                         gathered.setdefault((place.workload, place.node, new), []).append(part)
     groups: dict[str, tuple[list[Line], list[Line]]] = {}
-    for (group, node, new), own in sorted(gathered.items()):
-        line = mean_of(node, own)
+    for (group, node, new), parts in sorted(gathered.items()):
+        line = mean_of(node, parts)
         if line.at:
             groups.setdefault(group, ([], []))[0 if new else 1].append(line)
     return {g: (tuple(new), tuple(old)) for g, (new, old) in groups.items()}
 
 
 def young(gate: Gate, warm_up: float) -> float:
-    """Seconds after its start in which this gate does not judge a pod."""
+    """Return how many seconds after its start a pod is excluded from this metric check."""
     return warm_up * (TREND if gate.kind == "trend" else 1.0)
 
 
 def _name(series: Series, *, alone: bool) -> str:
     """Return the name of a series of a cluster-wide query: its labels, if any."""
-    told = ",".join(f"{k}={v}" for k, v in sorted(series.labels.items()) if k != "__name__")
-    return WHOLE if alone or not told else told
+    labels = ",".join(f"{k}={v}" for k, v in sorted(series.labels.items()) if k != "__name__")
+    return WHOLE if alone or not labels else labels
 
 
 def between(series: Series, start: float, end: float) -> Series:
-    """From `start` on, and before `end`."""
+    """Return the part of a series from `start` (inclusive) to `end` (exclusive)."""
     kept = [(t, v) for t, v in zip(series.at, series.values, strict=True) if start <= t < end]
     return Series(
         labels=series.labels, at=tuple(t for t, _ in kept), values=tuple(v for _, v in kept)
@@ -160,7 +169,7 @@ def between(series: Series, start: float, end: float) -> Series:
 
 
 def mean_of(subject: str, series: Sequence[Series]) -> Line:
-    """Return the mean of several series at each instant at which one has a value."""
+    """Average several series at each timestamp where at least one of them has a value."""
     if len(series) == 1:
         return Line(subject=subject, at=series[0].at, values=series[0].values)
     at: dict[float, list[float]] = {}
@@ -174,12 +183,14 @@ def mean_of(subject: str, series: Sequence[Series]) -> Line:
 
 
 GROWTH = 2.0
-"""A week's traffic is scaled at most by this: more is no growth but another situation."""
+"""Maximum factor for scaling an earlier week's data. A larger change is not ordinary growth."""
 
 
 def grown(now_before: Sequence[Line], then_before: Sequence[Line]) -> float:
-    """How much the level has grown since an earlier week, told from the hour before each: the
-    trend of the day is taken out, and so is a busier season. 1.0 where it cannot be told."""
+    """Estimate how much a metric has grown since an earlier week, or return 1.0 if unknown.
+
+    The factor compares the hour before each period, which corrects for daily and seasonal load.
+    """
     now = [v for line in now_before for v in line.values]
     then = [v for line in then_before for v in line.values]
     if not now or not then:
@@ -191,7 +202,7 @@ def grown(now_before: Sequence[Line], then_before: Sequence[Line]) -> float:
 
 
 def week(number: int, line: Line, factor: float, moved: float) -> Line:
-    """Return an earlier week's line as a control: scaled by `factor`, moved by `moved` seconds."""
+    """Turn an earlier week's series into a control, scaled by `factor` and shifted in time."""
     return Line(
         subject=f"{counted(number, 'week')} ago",
         at=tuple(t + moved for t in line.at),

@@ -1,8 +1,8 @@
-"""Which alerts to silence while a machine is worked on: named alerts, of that machine, for a while.
+"""Compute the matchers and duration of the Alertmanager silences for a host being upgraded.
 
-A silence is a lease. It ends by itself soon after pawl has died, because an upgrade that hangs is
-exactly what somebody should be woken for. It never covers a whole cluster, and never longer than
-`CAP` in a row.
+A silence covers only the configured alerts for one host, never the whole cluster. It works like a
+lease and expires soon after pawl dies, because a stuck upgrade should page someone. It never lasts
+longer than `CAP`.
 """
 
 from __future__ import annotations
@@ -14,28 +14,32 @@ TTL = 600.0
 """Seconds that a silence lasts unless it is renewed."""
 RENEW = 60.0
 TAIL = 300.0
-"""Seconds after the work on a machine is over: rules look back over five minutes. The default of
-`metrics.silence_after`."""
+"""Seconds that a silence continues after work on a host ends, because alerting rules look back five
+minutes. This is the default of `metrics.silence_after`."""
 CAP = 4 * 3600.0
-"""A machine that has been worked on for so long is no longer being worked on (as tuppr has it)."""
+"""Maximum duration of a silence. After this long, the upgrade is assumed stuck (as in tuppr)."""
 
 
 def matchers(
     alerts: Sequence[str], names: Collection[str]
 ) -> tuple[tuple[tuple[str, str], ...], ...]:
-    """(label, anchored regular expression) pairs of each silence that is needed for a machine known
-    under `names` (host, node, address). Alerts name a machine as `node` or as `instance`, which
-    may have a port."""
+    """Return the (label, anchored regular expression) matchers of each silence that a host needs.
+
+    `names` holds the host name, node name and address. Alerts identify a host by the `node` label
+    or by the `instance` label, which may include a port.
+    """
     if not alerts or not names:
         return ()
-    named = ("alertname", "|".join(re.escape(a) for a in sorted(alerts)))
+    alert_matcher = ("alertname", "|".join(re.escape(a) for a in sorted(alerts)))
     machine = "|".join(re.escape(n) for n in sorted(names))
-    return ((named, ("node", machine)), (named, ("instance", f"({machine})(:[0-9]+)?")))
+    return (
+        (alert_matcher, ("node", machine)),
+        (alert_matcher, ("instance", f"({machine})(:[0-9]+)?")),
+    )
 
 
 def ends(began: float, now: float) -> float | None:
-    """When the silence of a machine that is worked on shall end; None for one that is left to
-    lapse."""
+    """Return the new end time for a silence, or None if it has reached the maximum duration."""
     if now - began >= CAP:
         return None
     return min(now + TTL, began + CAP)

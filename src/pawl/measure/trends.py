@@ -1,11 +1,12 @@
-"""Does something keep growing on new nodes that does not on old ones?
+"""Detect a metric that keeps growing on new nodes but not on old nodes, such as a memory leak.
 
-Growth is told by Theil-Sen and Mann-Kendall over blocks; the later half alone must be beyond the
-bound too. What has just been started grows by itself, while its caches fill, so the right control
-is the same workload's pods on old nodes when they were as young, out of the metrics' history. Where
-history does not reach back so far, pods on old nodes now are all there is. Then growth must not
-have slowed down, and nothing is told before `PATIENCE`: a cache that fills with a time constant of
-some minutes looks like a leak for as long.
+Growth is estimated with Theil-Sen and Mann-Kendall over blocks of samples. The second half of the
+series must also exceed the threshold on its own.
+
+A new process grows while its caches fill, so the best control is the history of the same workload's
+pods on old nodes at the same age. If the metrics retention is too short, the current pods on old
+nodes are used instead. In that case, the growth must not slow down, and there is no result before
+`PATIENCE`, because a cache that is still filling looks like a leak.
 """
 
 from __future__ import annotations
@@ -20,16 +21,19 @@ from pawl.measure.series import Line, Sides, pooled
 
 LEAST_BLOCKS = 8
 STEADY = 0.4
-"""The later half must grow at least at this share of the earlier half. A cache that fills slows
-down by more within one time constant (exp(-1) = 0.37); a leak does not slow down, and what fills
-beside it hides it only for a while."""
+"""Minimum growth in the second half of a series, as a fraction of the growth in the first half. A
+filling cache slows down more than this within one time constant (exp(-1) = 0.37). A leak does not
+slow down, so a filling cache can only hide it temporarily."""
 HOUR = 3600.0
 PATIENCE = 2400.0
-"""Seconds of measurement without a control of the same age."""
+"""Seconds of data needed to evaluate a trend when no control of the same pod age exists."""
 
 
 class _Growth(msgspec.Struct, frozen=True, kw_only=True):
-    """Growth an hour: over all, over the earlier and the later half. `p` is that of any rise."""
+    """Growth per hour of a series: overall, in its first half and in its second half.
+
+    `p` is the p-value for an upward trend.
+    """
 
     whole: float
     early: float
@@ -38,7 +42,7 @@ class _Growth(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def trend(sides: Sides) -> list[Test]:
-    """Test whether something grows on all new nodes together, and on each alone."""
+    """Test for sustained growth on the new nodes, together and individually."""
     gate = sides.gate
     length = max(robust.block_length([line.values for line in lines_of(sides)]), 2)
     long_enough = length * LEAST_BLOCKS
@@ -56,21 +60,21 @@ def trend(sides: Sides) -> list[Test]:
         return [msgspec.structs.replace(too_few(sides, counts, length), early=why)]
     if sides.against != "same age" and max(t.at[-1] - t.at[0] for t in treated) < PATIENCE:
         why = (
-            f"{what(sides)}: the metrics' history does not reach back to when pods on old nodes "
-            f"were young; beside old pods a trend is told after {PATIENCE / 60:.0f} min."
+            f"{what(sides)}: there is no history from when the pods on old nodes started, so "
+            f"detecting a trend needs {PATIENCE / 60:.0f} min of data."
         )
         return [Test(early=why, optional=True)]
     old = [_growth(c, length) for c in controls]
     base = statistics.median([v for c in controls for v in c.values])
     spread = max((gate.ratio - 1) / 4 * abs(base), gate.change / 4)
     new = {line.subject: _growth(line, length) for line in treated}
-    whole = _growth(pooled("", treated), length)
+    combined = _growth(pooled("", treated), length)
     counts = (len(treated[0].values) // length, len(controls[0].values) // length)
-    tests = [_test(sides, "", whole, list(new.values()), old, base, spread, counts)]
+    tests = [_test(sides, "", combined, list(new.values()), old, base, spread, counts)]
     if len(new) > 1:
         tests += [
-            _test(sides, subject, own, [own], old, base, spread, counts)
-            for subject, own in new.items()
+            _test(sides, subject, growth, [growth], old, base, spread, counts)
+            for subject, growth in new.items()
         ]
     return tests
 
@@ -86,10 +90,10 @@ def _test(
     counts: tuple[int, int],
 ) -> Test:
     gate = sides.gate
-    grown = statistics.median([o.whole for o in old])
-    later = statistics.median([o.late for o in old])
+    control_growth = statistics.median([o.whole for o in old])
+    control_late_growth = statistics.median([o.late for o in old])
     bound = max((gate.ratio - 1) * abs(base), gate.change)
-    nodes = max(
+    node_p = max(
         node_variance.greater_than_nodes_differ(
             [n.whole for n in new], [o.whole for o in old], spread
         ),
@@ -100,11 +104,13 @@ def _test(
     steady = sides.against == "same age" or line.late > STEADY * line.early
     return Test(
         subject=subject,
-        p=max(line.p, nodes),
-        effect=line.whole - grown,
+        p=max(line.p, node_p),
+        effect=line.whole - control_growth,
         level=line.whole,
-        base=grown,
-        beyond=line.whole - grown > bound and line.late - later > bound and steady,
+        base=control_growth,
+        beyond=line.whole - control_growth > bound
+        and line.late - control_late_growth > bound
+        and steady,
         counts=counts,
     )
 

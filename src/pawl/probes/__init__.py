@@ -1,5 +1,5 @@
-"""The prober: a process of its own that uses the cluster as its users do, and writes it down.
+"""The prober: a separate process that sends synthetic traffic to a cluster and logs the results.
 
-It knows nothing of a run and shares nothing with one but the configuration file, so that no fault
-of pawl can make the evidence look better. See docs/report.md.
+It shares only the configuration file with a run, so a bug in pawl cannot make the measured
+availability look better. See docs/report.md.
 """

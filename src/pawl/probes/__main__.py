@@ -1,4 +1,4 @@
-"""`python -m pawl.probes CONFIG --out FILE`: what `pawl probe start` runs, detached."""
+"""Run the prober. `pawl probe start` launches this module as a background process."""
 
 from __future__ import annotations
 
@@ -16,24 +16,26 @@ from pawl.probes.prober import main, read_config
 
 def cli() -> int:
     parser = argparse.ArgumentParser(prog="python -m pawl.probes", description=__doc__)
-    parser.add_argument("config", type=Path, help="the cluster, as JSON")
+    parser.add_argument("config", type=Path, help="cluster configuration, as JSON")
     parser.add_argument("--out", type=Path, required=True, help="file to create (must not exist)")
-    parser.add_argument("--max-hours", type=float, default=None, help="end by itself after this")
-    parser.add_argument("--holder", default="", help="who runs the upgrade that it measures")
-    given = parser.parse_args()
+    parser.add_argument("--max-hours", type=float, default=None, help="exit after this many hours")
+    parser.add_argument("--holder", default="", help="identity of the process running the upgrade")
+    arguments = parser.parse_args()
     with contextlib.suppress(OSError):
-        # Where it may, it runs before ordinary processes: a prober that waits for a CPU behind what
-        # it measures reports its own stalls. It needs about an eighth of one core.
+        # Use real-time scheduling if permitted. A prober that waits for CPU time reports its own
+        # stalls as downtime. It needs about an eighth of one core.
         os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
     gc.freeze()
     try:
-        config = read_config(given.config)
-        asyncio.run(main(config, given.out, given.max_hours, given.holder))
+        config = read_config(arguments.config)
+        asyncio.run(main(config, arguments.out, arguments.max_hours, arguments.holder))
     except PawlError as error:
         print(f"pawl probe: {error}", file=sys.stderr)
         return 4
     except FileExistsError:
-        print(f"pawl probe: {given.out} exists already; name a new file", file=sys.stderr)
+        print(
+            f"pawl probe: {arguments.out} already exists; choose a new file name", file=sys.stderr
+        )
         return 4
     return 0
 

@@ -1,9 +1,8 @@
-"""The API lanes, all through the load balancer: new connections, a kept one, and a watch.
+"""Kubernetes API probes through the load balancer: new connections, a reused one, and a watch.
 
-Objects are ConfigMaps in the prober's own namespace, which is removed at the end. Every write must
-come back on the watch; the watch is reopened from its last resourceVersion, as informers do, and
-after a 410 the list is read again, which costs whatever was written in between: missed, and
-counted as missed.
+The probes write ConfigMaps in the prober's own namespace, which is deleted at the end. Every write
+must appear on the watch. Like an informer, the watch resumes from its last resourceVersion and
+relists after a 410. Writes made during that gap are counted as missed events.
 """
 
 from __future__ import annotations
@@ -25,9 +24,9 @@ from pawl.report.evidence import WatchOpened, WatchSeen
 NAMESPACE = "pawl-probe"
 CONFIGMAPS = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
 MADE_BY = "pawl.dev/made-by"
-"""Label of a namespace that a prober has made, and may delete."""
+"""Label that marks a namespace as created by a prober, and therefore safe to delete."""
 WATCH_DEADLINE = 10.0
-"""Seconds after which a write that has not come on the watch is counted as missed."""
+"""Seconds after which a write that has not appeared on the watch counts as a missed event."""
 MERGE = {"content-type": "application/merge-patch+json"}
 JSON = {"content-type": "application/json"}
 
@@ -71,34 +70,37 @@ def config_map(name: str, value: str) -> bytes:
 async def ensure_namespace(client: ApiClient) -> Outcome:
     metadata = {"name": NAMESPACE, "labels": {MADE_BY: "probe"}}
     body = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
-    ask = Ask("POST", "/api/v1/namespaces", msgspec.json.encode(body), JSON)
-    return await client.request("create namespace", ask, expect=(201, 409))
+    request = Ask("POST", "/api/v1/namespaces", msgspec.json.encode(body), JSON)
+    return await client.request("create namespace", request, expect=(201, 409))
 
 
 async def remove_namespace(client: ApiClient) -> Outcome:
-    """Delete the namespace with all that is in it, if a prober has made it. From one that somebody
-    else has made, only the prober's own objects go."""
+    """Delete the probe namespace if a prober created it; otherwise delete only the probe
+    objects."""
     path = f"/api/v1/namespaces/{NAMESPACE}"
     found = await client.request("get namespace", Ask("GET", path), expect=(200, 404))
     if not found.record.ok or found.answer is None or found.answer.status != 200:
         return found
     metadata = _object.decode(found.answer.body).metadata
     if metadata.labels.get(MADE_BY) != "probe":
-        ask = Ask("DELETE", f"{CONFIGMAPS}?labelSelector=app%3D{NAMESPACE}")
-        return await client.request("delete own objects", ask, expect=(200,))
-    this_one = msgspec.json.encode({"preconditions": {"uid": metadata.uid}})
-    ask = Ask("DELETE", path, this_one, JSON)
-    return await client.request("delete namespace", ask, expect=(200, 202, 404))
+        request = Ask("DELETE", f"{CONFIGMAPS}?labelSelector=app%3D{NAMESPACE}")
+        return await client.request("delete own objects", request, expect=(200,))
+    options = msgspec.json.encode({"preconditions": {"uid": metadata.uid}})
+    request = Ask("DELETE", path, options, JSON)
+    return await client.request("delete namespace", request, expect=(200, 202, 404))
 
 
 ALONE = 2.0
-"""Seconds after which another prober would have written something."""
+"""Seconds without a write from another prober after which that prober is assumed to be gone."""
 
 
 class Ledger:
-    """Which writes the watch still owes. Keys: (name, resourceVersion), "" for a deletion. Names of
-    objects begin with their `owner`, for other probers may write into the same namespace. Times are
-    of the clock that nobody can set, and that stands still while this machine sleeps."""
+    """Matches acknowledged writes with their watch events, to measure lag and find missed events.
+
+    Writes are keyed by (name, resourceVersion), with an empty version for a deletion. Object names
+    start with `owner`, because other probers may use the same namespace. Times come from the
+    monotonic clock, which stops while the workstation is suspended.
+    """
 
     def __init__(self, sink: Sink, owner: str = "") -> None:
         self.owner = owner
@@ -108,7 +110,7 @@ class Ledger:
         self._early: dict[tuple[str, str], float] = {}
 
     def wrote(self, name: str, version: str) -> None:
-        """Record an acknowledged write; its watch event may have come before the answer."""
+        """Record an acknowledged write. Its watch event may arrive before the response."""
         now = time.monotonic()
         if self._early.pop((name, version), None) is not None:
             self._tell(name, version, now)
@@ -116,6 +118,7 @@ class Ledger:
             self._owed[(name, version)] = now
 
     def saw(self, name: str, version: str) -> None:
+        """Record a watch event and match it with the write that caused it."""
         now = time.monotonic()
         if not name.startswith(self.owner):
             self._others = now
@@ -132,11 +135,11 @@ class Ledger:
         self._sink.write(WatchSeen(at=at, name=name, version=version, lag_ms=lag, missed=missed))
 
     def alone(self) -> bool:
-        """Return whether no other prober writes into the namespace now."""
+        """Return whether no other prober is currently writing to the namespace."""
         return time.monotonic() - self._others > ALONE
 
     def sweep(self, patience: float = WATCH_DEADLINE) -> None:
-        """Write down what is overdue, and forget early events without a writer."""
+        """Record overdue watch events as missed, and drop old events that match no write."""
         now = time.monotonic()
         late = [key for key, since in self._owed.items() if now - since > patience]
         for key in late:
@@ -145,7 +148,8 @@ class Ledger:
             del self._early[key]
 
     async def settle(self) -> None:
-        """After the last write: wait for what is owed, and count the rest as missed."""
+        """Wait for the outstanding watch events after the last write, and record the rest as
+        missed."""
         for _ in range(int(WATCH_DEADLINE / 0.1)):
             if not self._owed:
                 return
@@ -154,18 +158,18 @@ class Ledger:
 
 
 LIST = Ask("GET", f"{CONFIGMAPS}?resourceVersion=0")
-"""As informers list. Without a version a server of 1.31 on asks etcd how far its cache is, and does
-so every 100 ms at most (progressRequestPeriod of its cacher): such a list takes up to 100 ms and
-more on an idle cluster, which would hide a stall. GET is answered by etcd itself."""
+"""A LIST from the watch cache, as informers send. Without a resourceVersion, API servers from 1.31
+check the cache's freshness with etcd at most every 100 ms (the cacher's progressRequestPeriod).
+Such a list can take 100 ms or more on an idle cluster, which would hide a stall. The GET probe is
+served from etcd."""
 
 
 @dataclass
 class ApiLane:
-    """One lane at an even pace: half reads (GET and LIST in turn), half writes.
+    """Sends API requests at a fixed rate: half reads (alternating GET and LIST), half writes.
 
-    Reads are an open loop. Writes are made by a ring of writers, each of which creates, patches
-    and deletes one object after another: an object has one owner, and a stalled write holds back
-    only its own writer.
+    Reads are open-loop. Writes come from several writers, each of which creates, patches and
+    deletes one object at a time, so a stalled write blocks only its own writer.
     """
 
     name: str
@@ -176,10 +180,10 @@ class ApiLane:
     writers: int = 5
     turn: int = 0
     made: Iterator[int] = field(default_factory=itertools.count)
-    """Numbers of the objects: each has a name of its own."""
+    """Counter that gives each object a unique name."""
 
     async def run(self) -> None:
-        """Send requests until cancelled."""
+        """Send requests until canceled."""
         if self.per_second <= 0:
             return
         half = 2 / self.per_second
@@ -208,27 +212,27 @@ class ApiLane:
                 ("patch", Ask("PATCH", path, patch, MERGE), (200,)),
                 ("delete", Ask("DELETE", path), (200,)),
             ]
-            for op, ask, expect in steps:
+            for op, request, expect in steps:
                 await asyncio.sleep(max(0.0, due - loop.time()))
                 due = max(due + spacing, loop.time())
-                outcome = await self.client.request(op, ask, expect)
+                outcome = await self.client.request(op, request, expect)
                 self.sink.write(outcome.record)
                 if not outcome.record.ok or outcome.answer is None:
                     break
                 if op == "delete":
                     self.ledger.wrote(name, "")
                 else:
-                    made = _object.decode(outcome.answer.body)
-                    self.ledger.wrote(name, made.metadata.resourceVersion)
+                    written = _object.decode(outcome.answer.body)
+                    self.ledger.wrote(name, written.metadata.resourceVersion)
 
 
 SOONEST, LATEST = 0.05, 1.0
-"""Seconds until a watch that ended is opened again: soon, to see how long users would have missed
-events, and later each time that it ends at once. client-go waits from 0.8 s to 30 s."""
+"""Backoff before reopening a closed watch. It starts short, to measure how long events were
+unavailable, and grows while the watch keeps closing. client-go waits from 0.8 s to 30 s."""
 
 
 class Watch:
-    """The informer of the lanes' objects."""
+    """Watches the probe ConfigMaps as an informer would, and passes events to the `Ledger`."""
 
     def __init__(self, pool: Pool, sink: Sink, ledger: Ledger, client: ApiClient) -> None:
         self._pool = pool
@@ -269,7 +273,10 @@ class Watch:
         return True
 
     async def _follow(self) -> str:
-        """Read until the stream ends; says why it ended. An empty version asks for a new list."""
+        """Read the watch stream until it ends, and return the reason.
+
+        After a 410, the resourceVersion is cleared to force a relist.
+        """
         path = (
             f"{CONFIGMAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds=3600"
             f"&resourceVersion={self._version}"
@@ -295,9 +302,10 @@ class Watch:
                 if line and not self._take(line):
                     self._version = ""
                     return "410 within the stream: the resourceVersion is too old"
-        return "the server ended the stream"
+        return "the server closed the stream"
 
     def _take(self, line: bytes) -> bool:
+        """Process one watch event. Return False if it is a 410 error, which requires a relist."""
         event = _event.decode(line)
         if event.type == "ERROR":
             status = msgspec.json.decode(event.object, type=_Status)

@@ -1,7 +1,8 @@
-"""A client of the API that retries exactly as client-go does, and tells what it had to do.
+"""A Kubernetes API client that retries exactly like client-go and records each retry.
 
-`Pool` keeps at most one HTTP/2 connection for new requests, as Go's transport does; one that got a
-GOAWAY finishes its streams and is replaced at once. `fresh=True` dials for each request.
+Like Go's transport, `Pool` keeps at most one HTTP/2 connection for new requests. After a GOAWAY,
+the connection finishes its streams and is replaced immediately. With `fresh=True`, the client opens
+a new connection for each request.
 """
 
 from __future__ import annotations
@@ -21,14 +22,14 @@ AGENT = "pawl-probe"
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What the caller saw: the record to write, and the answer where there was one."""
+    """The result of an API request: its probe record, and the response if one was received."""
 
     record: Request
     answer: Answer | None
 
 
 class Pool:
-    """The kept connection of one client; safe to share between the tasks of one loop."""
+    """Holds one client's persistent HTTP/2 connection. Tasks on one event loop can share it."""
 
     def __init__(self, access: ApiAccess) -> None:
         self.access = access
@@ -53,7 +54,7 @@ class Pool:
 
 
 class ApiClient:
-    """Requests of one lane. `deadline` is the caller's whole patience in seconds."""
+    """Sends the requests of one API probe. `deadline` is the timeout in seconds, with retries."""
 
     def __init__(self, pool: Pool, lane: str, *, fresh: bool, deadline: float) -> None:
         self._pool = pool
@@ -62,13 +63,13 @@ class ApiClient:
         self._deadline = deadline
 
     async def request(self, op: str, ask: Ask, expect: tuple[int, ...] = (200, 201)) -> Outcome:
-        """Never raises for what the network or the server does: it is what is measured."""
+        """Send a request with retries. Network and server errors are recorded instead of raised."""
         headers = {"user-agent": AGENT, "accept": "application/json"}
         ask = Ask(ask.method, ask.path, ask.body, headers | self._pool.access.headers | ask.headers)
-        began_wall, began = time.time(), time.monotonic()
+        started_at, started = time.time(), time.monotonic()
         rules: list[str] = []
         tries = 0
-        answer: Answer | None = None
+        response: Answer | None = None
         error = ""
         try:
             async with asyncio.timeout(self._deadline):
@@ -76,11 +77,11 @@ class ApiClient:
                     tries += 1
                     retry: Retry | None
                     try:
-                        answer = await self._once(ask)
+                        response = await self._once(ask)
                         error = ""
-                        retry = after_answer(answer)
+                        retry = after_answer(response)
                     except TryFailed as failure:
-                        answer, error = None, f"{type(failure).__name__}: {failure}"
+                        response, error = None, f"{type(failure).__name__}: {failure}"
                         retry = after_failure(ask.method, failure, rules.count("not-processed"))
                     if retry is None or tries > MAX_RETRIES:
                         break
@@ -88,23 +89,23 @@ class ApiClient:
                     if retry.wait:
                         await asyncio.sleep(retry.wait)
         except TimeoutError:
-            error = f"no answer within {self._deadline:g} s" + (f" ({error})" if error else "")
-        if answer is not None and not error:
-            if answer.status not in expect:
-                error = f"status {answer.status}"
-            elif not answer.body.startswith(b"{"):  # a load balancer's own page, say
-                error = f"status {answer.status}, but no object of Kubernetes"
+            error = f"no response within {self._deadline:g} s" + (f" ({error})" if error else "")
+        if response is not None and not error:
+            if response.status not in expect:
+                error = f"status {response.status}"
+            elif not response.body.startswith(b"{"):  # such as a load balancer's error page
+                error = f"status {response.status}, but the body is not a Kubernetes object"
         record = Request(
-            at=began_wall,
+            at=started_at,
             lane=self._lane,
             op=op,
-            ms=round((time.monotonic() - began) * 1000, 2),
-            status=answer.status if answer else 0,
+            ms=round((time.monotonic() - started) * 1000, 2),
+            status=response.status if response else 0,
             tries=tries,
             rules=tuple(rules),
             error=error,
         )
-        return Outcome(record, answer)
+        return Outcome(record, response)
 
     async def _once(self, ask: Ask) -> Answer:
         if not self._fresh:
@@ -112,7 +113,7 @@ class ApiClient:
         connection = await self._pool.dial()
         try:
             return await connection.request(ask)
-        except NotProcessed as failure:  # on a connection of its own there is nothing to blame
+        except NotProcessed as failure:  # a stale connection cannot be the cause here
             raise NotProcessed(f"{failure} on a new connection") from failure
         finally:
             connection.close()

@@ -1,8 +1,9 @@
-"""The control lane: the prober measures itself, so that its own stalls are not the cluster's.
+"""The control probe measures the prober's own latency, to separate it from cluster latency.
 
-Ten times a second a new TCP connection to an echo server inside this very process, and a 20 ms
-timer whose lateness is the event loop's. Once a second the worst of both becomes a `Tick`. Where
-a lane shows 80 ms and the control lane shows 75 ms in the same second, the machine was busy.
+Ten times per second, it opens a TCP connection to an echo server in the same process. It also
+measures event loop lag with a 20 ms timer. The worst value of each is recorded once per second as a
+`Tick`. If another probe shows 80 ms and the control probe shows 75 ms in the same second, the
+prober's host was overloaded and the cluster was not slow.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ TIMER_SECONDS = 0.02
 
 
 class Control:
+    """Measures loopback latency and event loop lag, and flushes the records once per second."""
+
     def __init__(self, sink: Sink) -> None:
         self._sink = sink
         self._control = 0.0
@@ -43,7 +46,7 @@ class Control:
 
     async def _ask(self, port: int) -> None:
         while True:
-            began = time.monotonic()
+            started = time.monotonic()
             try:
                 reader, writer = await asyncio.open_connection("127.0.0.1", port)
                 writer.write(b"!")
@@ -52,14 +55,14 @@ class Control:
                 self._echoes += 1
             except (OSError, asyncio.IncompleteReadError):
                 pass
-            self._control = max(self._control, (time.monotonic() - began) * 1000)
+            self._control = max(self._control, (time.monotonic() - started) * 1000)
             await asyncio.sleep(ECHO_SECONDS)
 
     async def _timer(self) -> None:
         while True:
-            began = time.monotonic()
+            started = time.monotonic()
             await asyncio.sleep(TIMER_SECONDS)
-            late = (time.monotonic() - began - TIMER_SECONDS) * 1000
+            late = (time.monotonic() - started - TIMER_SECONDS) * 1000
             self._late = max(self._late, late)
 
     async def _tick(self) -> None:

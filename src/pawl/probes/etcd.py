@@ -1,10 +1,10 @@
-"""The etcd lanes: acknowledged unique writes, the members seen from outside, and the reading back.
+"""etcd probes: write unique keys, monitor each member, and verify the writes at the end.
 
-Members are observed over a kept TLS connection each. Its loss is noticed within 20 ms, because the
-kernel tells it; while a member is gone it is dialled every 20 ms, and it counts as up again only
-when it has answered a status call. A member that hangs without closing anything is found by the
-status call itself (each 100 ms, 2 s deadline) and counts as down since that call was sent. A bare
-TCP connect every 20 ms would be cheaper still, but etcd logs a warning for each of them.
+Each member is monitored over a persistent TLS connection, and a closed connection is detected
+within 20 ms. A member that is down is redialed every 20 ms and counts as up only after it responds
+to a status call. A hung member is detected by the status call (every 100 ms, with a 2 s timeout)
+and counts as down from when that call was sent. A bare TCP connect every 20 ms would be cheaper,
+but etcd logs a warning for each one.
 """
 
 from __future__ import annotations
@@ -44,13 +44,16 @@ LOOK_SECONDS = 0.02
 STATUS_SECONDS = 0.1
 STATUS_DEADLINE = 2.0
 PAGE = 2000
-"""Keys that etcd is asked for, or deletes, at once."""
+"""Number of keys to read or delete in one etcd request."""
 KEY = re.compile(rf"{PREFIX}({UPGRADE}[0-9a-f-]+)/(\d{{1,9}})/(\d{{1,18}})", re.ASCII)
 
 
 class Writers:
-    """All writers of the lane. `acked` has a byte for each write of each writer: 1 for those that
-    etcd has acknowledged, and owes at the end. Twelve hours have two million."""
+    """The concurrent writers of the etcd probe.
+
+    `acked` stores one byte per write for each writer: 1 if etcd acknowledged the write and must
+    still have it at the end. Twelve hours produce about two million writes.
+    """
 
     def __init__(
         self,
@@ -87,7 +90,7 @@ class Writers:
 
 
 class MemberWatch:
-    """One member seen from outside."""
+    """Records changes in one etcd member's availability, version, leader and term."""
 
     def __init__(self, host: str, gateway: Gateway, sink: Sink) -> None:
         self._host = host
@@ -97,13 +100,13 @@ class MemberWatch:
         self._last: MemberStatus | None = None
 
     async def run(self) -> None:
-        asked = 0.0
+        last_poll = 0.0
         while True:
             now = time.monotonic()
-            if self._gateway.lost or now - asked >= STATUS_SECONDS:
+            if self._gateway.lost or now - last_poll >= STATUS_SECONDS:
                 if self._up and self._gateway.lost:
                     self._say(False, time.time(), "connection closed")
-                asked = now
+                last_poll = now
                 await self._ask()
             await asyncio.sleep(max(0.0, LOOK_SECONDS - (time.monotonic() - now)))
 
@@ -113,7 +116,7 @@ class MemberWatch:
             status = await self._gateway.call("/v3/maintenance/status", {}, STATUS_DEADLINE)
         except (TryFailed, TimeoutError) as failure:
             self._gateway.close()
-            self._say(False, sent, str(failure) or "no answer within 2 s")
+            self._say(False, sent, str(failure) or "no response within 2 s")
             return
         self._say(True, time.time(), "")
         header = status.get("header", {})
@@ -136,20 +139,23 @@ class MemberWatch:
 
 
 def hexed(number: Any) -> str:
-    """Ids as etcdctl prints them: lower-case hex; "0" for none."""
+    """Format an etcd member ID in lowercase hex, as etcdctl does. A missing ID becomes "0"."""
     return format(int(number or 0), "x")
 
 
 async def hashes(members: Sequence[Gateway], sink: Sink) -> None:
-    """Record HashKV of every member at one revision: where all have their hash ready, or the lowest
-    current one. One after the other, since a member that must hash its data writes nothing."""
+    """Record every etcd member's HashKV at the same revision.
+
+    Uses the revision that all members have already hashed, or else the lowest current revision.
+    Members are queried one at a time, because a member does not write while it hashes its data.
+    """
     try:
         hashed = [compaction.hashed_revision(await g.metrics(5.0)) for g in members]
         if not (revision := compaction.ready_on_all(hashed)):
             reads = [await g.call("/v3/kv/range", _everything(), 5.0) for g in members]
             revision = min((int(read["header"]["revision"]) for read in reads), default=0)
     except (TryFailed, TimeoutError, ValueError) as failure:
-        text = f"HashKV: not measured, no revision to compare at ({failure})"
+        text = f"HashKV: not measured, could not determine a common revision ({failure})"
         sink.write(Note(at=time.time(), lane="etcd", text=text))
         return
     for gateway in members:
@@ -159,7 +165,7 @@ async def hashes(members: Sequence[Gateway], sink: Sink) -> None:
             body = {"revision": str(revision)}
             found = await gateway.call("/v3/maintenance/hashkv", body, 10.0)
         except (TryFailed, TimeoutError) as failure:
-            error = str(failure) or "no answer within 10 s"
+            error = str(failure) or "no response within 10 s"
         sink.write(
             HashSeen(
                 at=round(time.time(), 4),
@@ -176,7 +182,7 @@ async def hashes(members: Sequence[Gateway], sink: Sink) -> None:
 async def read_back(
     members: Sequence[tuple[str, Gateway]], run: str, acked: Sequence[bytearray], sink: Sink
 ) -> None:
-    """Every acknowledged write is looked for on every member, with its value."""
+    """Verify that every etcd member has every acknowledged write, with the correct value."""
     for _, gateway in members:
         for attempt in range(3):
             try:
@@ -190,7 +196,7 @@ async def read_back(
                     acked=sum(map(sum, acked)),
                     lost=0,
                     wrong=0,
-                    error=str(failure) or "no answer in time",
+                    error=str(failure) or "the request timed out",
                 )
                 await asyncio.sleep(1.0 + attempt)
         sink.write(record)
@@ -199,22 +205,22 @@ async def read_back(
 async def _read_one(gateway: Gateway, run: str, acked: Sequence[bytearray]) -> ReadBack:
     revision = lost = wrong = 0
     first_lost = ""
-    for writer, own in enumerate(acked):
-        for first in range(0, len(own), PAGE):
+    for writer, writer_acked in enumerate(acked):
+        for first in range(0, len(writer_acked), PAGE):
             body = {"key": b64(key_of(run, writer, first))}
             body["range_end"] = b64(key_of(run, writer, first + PAGE))
             if revision:
                 body["revision"] = str(revision)
             page = await gateway.call("/v3/kv/range", body, 30.0)
             revision = revision or int(page["header"]["revision"])
-            held = {unb64(p["key"]): unb64(p.get("value", "")) for p in page.get("kvs", ())}
-            for seq in range(first, min(first + PAGE, len(own))):
+            stored = {unb64(p["key"]): unb64(p.get("value", "")) for p in page.get("kvs", ())}
+            for seq in range(first, min(first + PAGE, len(writer_acked))):
                 key = key_of(run, writer, seq)
-                if own[seq] and key not in held:
+                if writer_acked[seq] and key not in stored:
                     lost += 1
                     first_lost = first_lost or key
-                elif own[seq]:
-                    wrong += held[key] != value_of(run, writer, seq)
+                elif writer_acked[seq]:
+                    wrong += stored[key] != value_of(run, writer, seq)
     return ReadBack(
         at=round(time.time(), 4),
         endpoint=gateway.endpoint,
@@ -227,50 +233,55 @@ async def _read_one(gateway: Gateway, run: str, acked: Sequence[bytearray]) -> R
 
 
 async def read_left(members: Sequence[tuple[str, Gateway]], here: str, sink: Sink) -> None:
-    """Write down what all members hold of what upgrades' probers on other machines have written,
-    and remove it; the names of this one's begin with `here`. Raises TryFailed or TimeoutError when
-    a member does not answer: then all of it stays."""
-    kept: dict[str, set[tuple[int, int]]] | None = None
+    """Record and delete the etcd keys left by upgrade probers that ran on other machines.
+
+    A write is recorded only if all members have it. Write sets whose name starts with `here` belong
+    to this machine and are skipped.
+
+    Raises:
+        TryFailed, TimeoutError: A member did not respond. No keys are deleted in that case.
+    """
+    common: dict[str, set[tuple[int, int]]] | None = None
     revisions = []
     for _, gateway in members:
-        revision, held = await _held(gateway, f"{PREFIX}{UPGRADE}", f"{PREFIX}{UPGRADE}~")
+        revision, stored = await _held(gateway, f"{PREFIX}{UPGRADE}", f"{PREFIX}{UPGRADE}~")
         revisions.append(revision)
         found: dict[str, set[tuple[int, int]]] = {}
-        for key, value in held.items():
-            if (named := KEY.fullmatch(key)) and not named[1].startswith(here):
-                run, writer, seq = named[1], int(named[2]), int(named[3])
-                own = found.setdefault(run, set())
+        for key, value in stored.items():
+            if (parsed := KEY.fullmatch(key)) and not parsed[1].startswith(here):
+                run, writer, seq = parsed[1], int(parsed[2]), int(parsed[3])
+                sequences = found.setdefault(run, set())
                 if value == value_of(run, writer, seq):
-                    own.add((writer, seq))
-        before = found if kept is None else kept
-        kept = {r: before.get(r, set()) & found.get(r, set()) for r in before | found}
-    for run, numbers in (kept or {}).items():
+                    sequences.add((writer, seq))
+        before = found if common is None else common
+        common = {r: before.get(r, set()) & found.get(r, set()) for r in before | found}
+    for run, numbers in (common or {}).items():
         sink.write(
             LeftBehind(
                 at=round(time.time(), 4),
                 writes=run,
                 endpoints=tuple(gateway.endpoint for _, gateway in members),
                 revision=min(revisions),
-                held=(rows := _rows(numbers)),
+                held=(ranges := _rows(numbers)),
             )
         )
-        await clean(members, run, rows)
+        await clean(members, run, ranges)
 
 
 def _rows(numbers: Iterable[tuple[int, int]]) -> tuple[tuple[int, int, int], ...]:
-    """Return the writer, first and last number of each unbroken row."""
-    rows: list[tuple[int, int, int]] = []
+    """Compress (writer, sequence number) pairs into contiguous (writer, first, last) ranges."""
+    ranges: list[tuple[int, int, int]] = []
     for writer, seq in sorted(numbers):
-        if rows and rows[-1][::2] == (writer, seq - 1):
-            rows[-1] = (writer, rows[-1][1], seq)
+        if ranges and ranges[-1][::2] == (writer, seq - 1):
+            ranges[-1] = (writer, ranges[-1][1], seq)
         else:
-            rows.append((writer, seq, seq))
-    return tuple(rows)
+            ranges.append((writer, seq, seq))
+    return tuple(ranges)
 
 
 async def _held(gateway: Gateway, start: str, end: str) -> tuple[int, dict[str, str]]:
-    """Return the revision of a member, and what it holds there from one key to before another."""
-    held: dict[str, str] = {}
+    """Return an etcd member's revision and its keys and values in the range [start, end)."""
+    stored: dict[str, str] = {}
     revision = 0
     while True:
         body = {"key": b64(start), "range_end": b64(end), "limit": str(PAGE)}
@@ -280,18 +291,20 @@ async def _held(gateway: Gateway, start: str, end: str) -> tuple[int, dict[str, 
         revision = revision or int(page["header"]["revision"])
         pairs = page.get("kvs", [])
         for pair in pairs:
-            held[unb64(pair["key"])] = unb64(pair.get("value", ""))
+            stored[unb64(pair["key"])] = unb64(pair.get("value", ""))
         if not page.get("more") or not pairs:
-            return revision, held
+            return revision, stored
         start = unb64(pairs[-1]["key"]) + "\0"
 
 
 async def clean(
     members: Sequence[tuple[str, Gateway]], run: str, rows: Iterable[tuple[int, int, int]]
 ) -> str:
-    """Delete this run's keys; an empty answer means done, else why not. `rows` has the writer,
-    first and last number of most of them. They go page by page, for while etcd deletes, it does
-    nothing else."""
+    """Delete a prober's etcd keys. Return "" on success, or the error message.
+
+    `rows` lists (writer, first, last) sequence ranges that cover most of the keys. They are deleted
+    page by page, because a large delete blocks etcd. A final prefix delete removes the rest.
+    """
     ranges = [
         (key_of(run, writer, seq), key_of(run, writer, seq + PAGE))
         for writer, first, last in rows
@@ -307,10 +320,10 @@ async def clean(
                 del ranges[0]
             return ""
         except (TryFailed, TimeoutError) as failure:
-            why = str(failure) or "no answer within 30 s"
+            why = str(failure) or "no response within 30 s"
     return why
 
 
 def _everything() -> dict[str, object]:
-    """Return a linearizable read that gives no data, only the current revision."""
+    """Return the body of a linearizable read that fetches only the current revision."""
     return {"key": b64(PREFIX), "count_only": True, "limit": "1"}

@@ -1,7 +1,7 @@
-"""etcd's JSON gateway over mTLS: one kept connection, or a list of endpoints as clients have.
+"""Client for etcd's JSON gateway over mTLS, and a writer that fails over between endpoints.
 
-64-bit numbers are strings in its JSON and zero fields are absent. gRPC would need a C extension
-and its generated code; the gateway is the same etcd behind one more hop inside the member.
+The gateway encodes 64-bit integers as strings and omits zero values. gRPC would require a C
+extension and generated code; the gateway only adds one hop inside the etcd member.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from pawl.report.evidence import EtcdWrite
 
 PREFIX = "/pawl-probe/"
 UPGRADE = "upgrade-"
-"""So begins the name of what an upgrade's prober writes. Its machine comes next: whoever has the
-cluster on another one reads back and removes what was left."""
+"""Prefix of the etcd keys written by an upgrade's prober. A machine ID follows it, so a prober on
+another machine can verify and delete keys that were left behind."""
 JSON = {"content-type": "application/json"}
 DIAL_SECONDS = 2.0
-"""A host that is switched off answers nothing: give way to the next endpoint after this."""
+"""Connect timeout before trying the next endpoint, because a powered-off host never responds."""
 AGAIN, AGAIN_LATER = 0.05, 0.25
-"""Seconds until all endpoints are tried again, and where none has answered for `LONG` seconds: each
-try costs this machine a millisecond, and a cluster that is gone must not cost it a processor."""
+"""Seconds to wait after all endpoints have failed. The longer delay applies after `LONG` seconds
+without a response: each attempt costs about 1 ms of CPU, which adds up during an outage."""
 LONG = 3.0
 
 
 class GatewayError(TryFailed):
-    """etcd answered with an error; `text` is its own (gRPC) message."""
+    """etcd returned an error. `text` is the gRPC error message."""
 
     def __init__(self, status: int, text: str) -> None:
         self.status = status
@@ -41,7 +41,7 @@ class GatewayError(TryFailed):
 
 
 class Gateway:
-    """One endpoint. Reconnects by itself; one request at a time (callers hold one each)."""
+    """Client for one etcd endpoint. It reconnects automatically and sends one request at a time."""
 
     def __init__(self, host: str, port: int, context: ssl.SSLContext) -> None:
         self.host = host
@@ -55,7 +55,7 @@ class Gateway:
 
     @property
     def lost(self) -> bool:
-        """The kept connection was closed by the member (or there is none)."""
+        """Return whether the connection is missing or was closed by the etcd member."""
         return self._connection is None or self._connection.closed_by_peer
 
     async def call(self, path: str, body: object, timeout: float) -> dict[str, Any]:
@@ -67,14 +67,14 @@ class Gateway:
         return (await self._ask(Ask("GET", "/metrics"), timeout)).body.decode(errors="replace")
 
     async def _ask(self, ask: Ask, timeout: float) -> Answer:
-        """Ask once; a kept connection that was closed meanwhile is dialled again, as Go does."""
+        """Send one request. Like Go's client, reconnect if the idle connection was closed."""
         async with asyncio.timeout(timeout):
-            kept = self._connection
-            if kept is None or not kept.usable:
+            connection = self._connection
+            if connection is None or not connection.usable:
                 self.close()
-                kept = self._connection = await self._dial()
+                connection = self._connection = await self._dial()
             try:
-                return await kept.request(ask)
+                return await connection.request(ask)
             except NotProcessed:
                 self.close()
                 self._connection = await self._dial()
@@ -122,12 +122,12 @@ def value_of(run: str, writer: int, seq: int) -> str:
 
 
 class Writer:
-    """One client with an endpoint list: writes unique keys, one after the other, at a pace.
+    """An etcd client that writes unique keys sequentially and fails over between endpoints.
 
-    It starts at its own endpoint of the list and stays there while it answers. The whole deadline
-    may be used by one try: etcd's own limit for a proposal that was dropped in a leader change is
-    7 s (5 s + 2 elections), and a client that hides it with a short timeout would hide the stall.
-    A write may be repeated because its key and value are its own.
+    Each writer starts at a different endpoint and stays there while it responds. One attempt may
+    use the whole deadline: etcd takes 7 s (5 s + 2 election timeouts) to fail a proposal that was
+    dropped in a leader change, and a shorter timeout would hide that stall. Retrying a write is
+    safe because its key and value are unique.
     """
 
     def __init__(
@@ -145,20 +145,20 @@ class Writer:
             "key": b64(key_of(self._run, self.number, seq)),
             "value": b64(value_of(self._run, self.number, seq)),
         }
-        began_wall, began = time.time(), time.monotonic()
+        started_at, started = time.time(), time.monotonic()
         rules: list[str] = []
         tries, revision, error, endpoint = 0, 0, "", ""
-        while (left := began + self._deadline - time.monotonic()) > 0:
+        while (left := started + self._deadline - time.monotonic()) > 0:
             gateway = self._endpoints[self._at]
             endpoint = gateway.endpoint
             tries += 1
             try:
-                answer = await gateway.call("/v3/kv/put", body, left)
-                revision, error = int(answer["header"]["revision"]), ""
+                response = await gateway.call("/v3/kv/put", body, left)
+                revision, error = int(response["header"]["revision"]), ""
                 self._answered = time.monotonic()
                 break
             except TimeoutError:
-                error = "no answer within the deadline"
+                error = "no response within the deadline"
             except TryFailed as failure:
                 error = f"{type(failure).__name__}: {failure}"
                 rules.append(f"next-endpoint after {type(failure).__name__}")
@@ -170,10 +170,10 @@ class Writer:
         if not revision and not error:
             error = "deadline passed"
         return EtcdWrite(
-            at=round(began_wall, 4),
+            at=round(started_at, 4),
             writer=self.number,
             seq=seq,
-            ms=round((time.monotonic() - began) * 1000, 2),
+            ms=round((time.monotonic() - started) * 1000, 2),
             revision=revision,
             endpoint=endpoint,
             tries=tries,

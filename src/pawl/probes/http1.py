@@ -1,8 +1,7 @@
-"""A minimal HTTP/1.1 connection: one request at a time, kept alive, parsed by httptools (llhttp).
+"""A minimal HTTP/1.1 keep-alive connection that uses the httptools (llhttp) parser.
 
-httptools and not h11 or httpx, because all requests must fit beside the cluster that is
-being measured: on one core of the lab's machine h11's parsing alone took half of the prober's
-time.
+The prober must use little CPU, because it may share a host with the cluster that it measures. h11
+and httpx are too slow: in tests on one core, h11's parsing alone took half of the prober's time.
 """
 
 from __future__ import annotations
@@ -25,11 +24,11 @@ from pawl.probes.transport import (
 )
 
 ENOUGH = 1 << 20
-"""Bytes after which an answer counts, of which only the status is wanted."""
+"""When only the status is needed, a response counts as complete after this many bytes."""
 
 
 class Http1Connection(asyncio.Protocol):
-    """Use `open`, then `request` one after the other; `usable` says whether it can be reused."""
+    """An HTTP/1.1 connection for sequential requests. `usable` shows whether it can be reused."""
 
     def __init__(self, authority: str) -> None:
         self._authority = authority
@@ -41,7 +40,7 @@ class Http1Connection(asyncio.Protocol):
         self._came = 0
         self._keeps = True
         self._status = 0
-        """Of the answer that is coming; 0 until its headers have."""
+        """Status of the response being received, or 0 until its headers are complete."""
         self._ended = False
         self._keep = True
 
@@ -71,17 +70,20 @@ class Http1Connection(asyncio.Protocol):
         return self._ended
 
     async def request(self, ask: Ask) -> Answer:
-        """One request and its whole answer; raises a `TryFailed` where there is none."""
+        """Send a request and return the complete response. Raise `TryFailed` if there is none."""
         return await self._ask(ask, keeps=True)
 
     async def status(self, ask: Ask) -> int:
-        """Return the status alone, as soon as the answer has ended or `ENOUGH` of it has come:
-        whoever answers here may be anybody, so none of the body is kept."""
+        """Send a request and return only its status code.
+
+        Returns when the response ends or exceeds `ENOUGH` bytes. The body is discarded, because the
+        server is not trusted.
+        """
         return (await self._ask(ask, keeps=False)).status
 
     async def _ask(self, ask: Ask, *, keeps: bool) -> Answer:
         if self._ended or self._transport is None:
-            raise NotProcessed("the kept connection was closed before the request was sent")
+            raise NotProcessed("the idle connection was closed before the request was sent")
         head = [f"{ask.method} {ask.path} HTTP/1.1", f"host: {self._authority}"]
         head += [f"{name}: {value}" for name, value in ask.headers.items()]
         head += [f"content-length: {len(ask.body)}", "", ""]
@@ -115,16 +117,16 @@ class Http1Connection(asyncio.Protocol):
             self._fail(ConnectionLost(f"not HTTP ({type(error).__name__})"))
             self.close()
         self._came += len(data)
-        if self._came > (most := MOST if self._keeps else ENOUGH):
+        if self._came > (limit := MOST if self._keeps else ENOUGH):
             if self._status and not self._keeps:
                 self._answer()
-            self._fail(Endless(most))
+            self._fail(Endless(limit))
             self.close()
 
     def eof_received(self) -> bool:
         self._ended = True
         if self._status and not {"content-length", "transfer-encoding"} & self._headers.keys():
-            self._answer()  # one without a length ends with its connection (RFC 9112, 6.3)
+            self._answer()  # without a length, the body ends at EOF (RFC 9112, 6.3)
         return False
 
     def connection_lost(self, exc: BaseException | None) -> None:
@@ -144,7 +146,7 @@ class Http1Connection(asyncio.Protocol):
             self._body += body
 
     def on_message_complete(self) -> None:
-        if self._status < 200:  # the answer is still to come (RFC 9110, 15.2)
+        if self._status < 200:  # informational; the final response follows (RFC 9110, 15.2)
             self._status, self._headers = 0, {}
             return
         self._keep = self._parser.should_keep_alive()
@@ -160,7 +162,7 @@ class Http1Connection(asyncio.Protocol):
 
 
 def describe(error: BaseException) -> str:
-    """Return a short, stable name for a socket's error, so that equal faults count as one."""
+    """Return a short, stable description of a socket error, so that reports can group errors."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate not accepted: {error.verify_message}"
     if isinstance(error, ssl.SSLError):

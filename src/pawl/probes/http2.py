@@ -1,13 +1,13 @@
-"""An HTTP/2 connection that ends as Go's does, which is what Kubernetes' own clients use.
+"""An HTTP/2 connection that handles shutdown like the Go transport in Kubernetes clients.
 
-What matters here, and what general clients get wrong: after a GOAWAY the streams up to its
-`last_stream_id` are finished on this connection, the ones above it were *not processed* and may be
-sent again whatever their method (RFC 9113, 6.8; Go: http2 transport `shouldRetryRequest`), and new
-requests go to a new connection at once. Streams share the connection, watches included.
+After a GOAWAY, streams up to its `last_stream_id` finish on this connection. Later streams were not
+processed and can be retried regardless of their method (RFC 9113, 6.8; `shouldRetryRequest` in Go's
+http2 transport). New requests use a new connection immediately. General-purpose clients get this
+wrong. All streams, including watches, share the connection.
 
-The h2 library closes its state machine when it is given a GOAWAY, and so loses the answers that
-are still to come (httpx fails those requests). So GOAWAY frames are taken out of the byte stream
-before h2 sees it; everything else (HPACK, flow control, settings, pings) is h2's.
+The h2 library closes its state machine on a GOAWAY and drops the outstanding responses, which makes
+httpx fail those requests. This module therefore removes GOAWAY frames from the byte stream and
+leaves everything else (HPACK, flow control, settings, pings) to h2.
 """
 
 from __future__ import annotations
@@ -39,15 +39,15 @@ from pawl.probes.transport import (
 GOAWAY = 7
 """Frame type (RFC 9113, section 6.8)."""
 WINDOW = 1 << 20
-"""Receive window in bytes for each stream; larger bodies are acknowledged as they come."""
+"""Receive window per stream, in bytes. Larger bodies are acknowledged as they arrive."""
 PING_AFTER, PING_WAIT = 30.0, 15.0
-"""Seconds without an answer after which a connection is pinged, and after that given up, with its
-watch, as client-go does (k8s.io/apimachinery pkg/util/net, readIdleTimeoutSeconds). The kernel
-would hold it for a quarter of an hour when the machine behind it is gone."""
+"""Seconds without a response before a ping is sent, and seconds to wait for the ping before the
+connection and its watch are closed. This matches client-go (k8s.io/apimachinery pkg/util/net,
+readIdleTimeoutSeconds). The kernel would take about 15 minutes to detect a dead peer."""
 
 
 class _Stream:
-    """What has come for one stream. `queue` holds body parts, then None or an exception."""
+    """The received data of one HTTP/2 stream. `queue` holds body chunks, then None or an error."""
 
     __slots__ = ("done", "headers", "queue", "started", "status")
 
@@ -66,7 +66,7 @@ class _Stream:
 
 
 class Http2Connection(asyncio.Protocol):
-    """One TLS connection with many streams."""
+    """A multiplexed HTTP/2 connection over TLS."""
 
     def __init__(self, authority: str) -> None:
         self._authority = authority
@@ -78,14 +78,19 @@ class Http2Connection(asyncio.Protocol):
         self._incoming = bytearray()
         self._closed = False
         self._patience: asyncio.TimerHandle | None = None
-        """Runs from the first request since the last answer."""
+        """Timer for the ping health check. It starts with the first request after data was
+        received."""
         self.goaway = False
 
     @classmethod
     async def open(
         cls, host: str, port: int, context: ssl.SSLContext, server_name: str = ""
     ) -> Http2Connection:
-        """`context` must offer "h2" by ALPN; DialFailed if the server does not take it."""
+        """Open a connection. `context` must offer "h2" through ALPN.
+
+        Raises:
+            DialFailed: The connection failed, or the server does not support HTTP/2.
+        """
         loop = asyncio.get_running_loop()
         try:
             transport, connection = await loop.create_connection(
@@ -100,7 +105,7 @@ class Http2Connection(asyncio.Protocol):
         tls = transport.get_extra_info("ssl_object")
         if tls is None or tls.selected_alpn_protocol() != "h2":
             transport.abort()
-            raise DialFailed("the server does not speak HTTP/2")
+            raise DialFailed("the server does not support HTTP/2")
         return connection
 
     # asyncio.Protocol
@@ -129,7 +134,7 @@ class Http2Connection(asyncio.Protocol):
         self._flush()
 
     def _split(self, data: bytes) -> tuple[bytes, list[int]]:
-        """Whole frames for h2, and the last stream id of each GOAWAY among them."""
+        """Return the complete frames other than GOAWAY, and the last stream ID of each GOAWAY."""
         self._incoming += data
         keep, goaways, at = bytearray(), [], 0
         while len(self._incoming) - at >= 9:
@@ -150,11 +155,11 @@ class Http2Connection(asyncio.Protocol):
         reason = describe(exc) if exc else "connection closed by the server"
         self._fail(ConnectionLost(reason))
 
-    # use
+    # Public API
 
     @property
     def usable(self) -> bool:
-        """New requests may be sent on it."""
+        """Return whether the connection accepts new requests."""
         return not (self._closed or self.goaway or self._transport is None)
 
     @property
@@ -162,7 +167,7 @@ class Http2Connection(asyncio.Protocol):
         return not self._streams
 
     async def request(self, ask: Ask) -> Answer:
-        """One request and its whole answer; raises a `TryFailed` where there is none."""
+        """Send a request and return the complete response. Raise `TryFailed` if there is none."""
         stream_id, stream = self._send(ask)
         try:
             body = bytearray()
@@ -177,7 +182,8 @@ class Http2Connection(asyncio.Protocol):
             self._drop(stream_id)
 
     async def stream(self, ask: Ask) -> AsyncIterator[Answer | bytes]:
-        """First an `Answer` with an empty body, then the body's parts as they come (a watch)."""
+        """Stream a response, such as a watch: yield an `Answer` without a body, then body
+        chunks."""
         stream_id, stream = self._send(ask)
         try:
             await stream.started.wait()
@@ -196,11 +202,11 @@ class Http2Connection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.close()
 
-    # inside
+    # Internals
 
     def _send(self, ask: Ask) -> tuple[int, _Stream]:
         if not self.usable:
-            raise NotProcessed("the connection takes no new requests")
+            raise NotProcessed("the connection no longer accepts requests")
         headers = [
             (":method", ask.method),
             (":scheme", "https"),
@@ -283,7 +289,7 @@ class Http2Connection(asyncio.Protocol):
         self._patience = asyncio.get_running_loop().call_later(PING_WAIT, self._give_up)
 
     def _give_up(self) -> None:
-        self._fail(ConnectionLost("the server does not answer pings"))
+        self._fail(ConnectionLost("the server does not respond to pings"))
         if self._transport is not None:
             self._transport.abort()
 

@@ -1,7 +1,7 @@
-"""Read a kubeconfig: the one place where pawl does, for its own client and for the prober.
+"""Parse a kubeconfig file, for both pawl's Kubernetes client and the prober.
 
-What it holds opens the whole cluster, so it is shown only to a server that proves itself, by the
-kubeconfig's own CA, or where that names none by the authorities that this machine trusts.
+The credentials give full access to the cluster, so they are sent only to a server with a verified
+certificate. Verification uses the kubeconfig's CA, or the system trust store if none is set.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ T = TypeVar("T")
 
 
 class _Part(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
-    """The kubeconfig's own names; what pawl does not use is passed over."""
+    """Base class for kubeconfig sections. Fields that pawl does not use are ignored."""
 
 
 class Variable(_Part, frozen=True, kw_only=True):
-    """An environment variable of a plugin."""
+    """An environment variable for an exec credential plugin."""
 
     name: str
     value: str
 
 
 class Plugin(_Part, frozen=True, kw_only=True, rename="camel"):
-    """A program that gives credentials (`exec`)."""
+    """An exec credential plugin: a command that returns credentials."""
 
     api_version: str
     command: str
@@ -48,15 +48,17 @@ class Plugin(_Part, frozen=True, kw_only=True, rename="camel"):
 
 
 class Extension(_Part, frozen=True, kw_only=True):
-    """What others keep in a kubeconfig."""
+    """A kubeconfig extension, in which other tools store their own data."""
 
     name: str
     extension: Any = None
 
 
 class Cluster(_Part, frozen=True, kw_only=True):
-    """Where an API is, and how it proves itself: by the name `tls_server_name`, where there is
-    one, instead of its address."""
+    """The API server address and TLS settings of a kubeconfig cluster.
+
+    If `tls_server_name` is set, the certificate is verified against it instead of the address.
+    """
 
     server: str
     certificate_authority: str | None = None
@@ -68,7 +70,7 @@ class Cluster(_Part, frozen=True, kw_only=True):
 
 
 class User(_Part, frozen=True, kw_only=True):
-    """Who asks, by a certificate, a token, a password or a plugin; and as whom (`as`)."""
+    """The credentials and impersonation settings of a kubeconfig user."""
 
     client_certificate: str | None = None
     client_certificate_data: str | None = None
@@ -87,7 +89,7 @@ class User(_Part, frozen=True, kw_only=True):
 
 
 class Context(msgspec.Struct, frozen=True, kw_only=True):
-    """The current context of the kubeconfig at `path`; `cluster_name` is what that calls it."""
+    """The current context of the kubeconfig at `path`, with its cluster and user resolved."""
 
     path: Path
     cluster_name: str
@@ -95,38 +97,45 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     user: User
 
     def read(self, name: str) -> str:
-        """Return the text of a file that the kubeconfig names, relative to its own place."""
+        """Read a file referenced by the kubeconfig, resolving paths relative to the kubeconfig."""
         return (self.path.parent / Path(name)).read_text()
 
     def token(self) -> str:
-        """Return the token as it is now, "" where there is none: files of tokens are rewritten."""
+        """Return the bearer token, or "". A token file is reread each time because it can
+        rotate."""
         return (
             self.read(self.user.token_file) if self.user.token_file else self.user.token or ""
         ).strip()
 
     def proxy(self) -> str | None:
-        """Return the HTTP proxy that leads to the cluster, None where there is none. Raises
-        ConfigError for a proxy of another kind."""
+        """Return the cluster's HTTP proxy URL, if any. Raise `ConfigError` for other proxy
+        types."""
         url = self.cluster.proxy_url or None
         if url and not url.lower().startswith(("http://", "https://")):
             raise unusable(
                 self.path,
-                "the `proxy-url` of its cluster begins with neither http:// nor https://, and pawl "
-                "speaks to HTTP proxies alone. With a pawl.yaml, `ssh.forward: true` leads to the "
-                "API through its hosts' SSH; else name a kubeconfig without it",
+                "its cluster's `proxy-url` must start with http:// or https://, because pawl "
+                "supports only HTTP proxies. Set `ssh.forward: true` in pawl.yaml to reach the "
+                "API over SSH, or use a kubeconfig without a proxy",
             )
         return url
 
     def authority(self) -> str:
-        """Return the CA's certificates, "" where the kubeconfig names none. Raises OSError and
-        ValueError."""
+        """Return the cluster's CA bundle as PEM, or "" if the kubeconfig has none.
+
+        Raises:
+            OSError: The CA file cannot be read.
+            ValueError: The inline CA data cannot be decoded.
+        """
         cluster = self.cluster
         return self._pem(cluster.certificate_authority_data, cluster.certificate_authority)
 
     def tls(self) -> ssl.SSLContext:
-        """Return what verifies the server and shows the client certificate, if there is one.
+        """Build a TLS context that verifies the server and presents the client certificate, if any.
 
-        Raises ConfigError for certificates that cannot be used."""
+        Raises:
+            ConfigError: A certificate is unreadable, invalid or expired.
+        """
         user = self.user
         try:
             context = ssl.create_default_context(cadata=self.authority() or None)
@@ -148,35 +157,36 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def current(path: Path) -> Context:
-    """Return the current context of a kubeconfig. Raises ConfigError."""
+    """Load the current context of a kubeconfig. Raise `ConfigError` if it is unusable."""
     try:
         document = yaml.load(path.read_bytes(), getattr(yaml, "CSafeLoader", yaml.SafeLoader))
-        chosen = document["current-context"]
-        named = _named(document, "contexts", chosen, dict[str, Any])
+        context_name = document["current-context"]
+        context = _named(document, "contexts", context_name, dict[str, Any])
         found = Context(
             path=path,
-            cluster_name=named["cluster"],
-            cluster=_named(document, "clusters", named["cluster"], Cluster),
-            user=_named(document, "users", named["user"], User),
+            cluster_name=context["cluster"],
+            cluster=_named(document, "clusters", context["cluster"], Cluster),
+            user=_named(document, "users", context["user"], User),
         )
     except OSError as error:
         raise unusable(path, error) from error
     except (KeyError, TypeError, AttributeError, yaml.YAMLError) as error:
-        raise ConfigError(str(path), ["is no kubeconfig: see `kubectl config view`"]) from error
+        problem = "is not a valid kubeconfig: see `kubectl config view`"
+        raise ConfigError(str(path), [problem]) from error
     except ValueError as error:
         raise unusable(path, error) from error
     if found.cluster.insecure_skip_tls_verify:
         raise unusable(
             path,
-            f"the cluster of its context {chosen} has `insecure-skip-tls-verify: true`, and pawl "
-            "shows an administrator's credentials to no server that proves nothing. Take it out "
-            "and name the cluster's CA (`certificate-authority-data`)",
+            f"the cluster of its context {context_name} has `insecure-skip-tls-verify: true`, "
+            "and pawl does not send administrator credentials to an unverified server. Remove the "
+            "setting and add the cluster's CA (`certificate-authority-data`)",
         )
     return found
 
 
 def _named(document: dict[str, Any], group: str, name: str, kind: type[T]) -> T:
-    """Return the entry of that name; groups and their entries are called alike but for the s."""
+    """Return the named entry from a kubeconfig's `contexts`, `clusters` or `users` list."""
     for entry in document[group]:
         if entry["name"] == name:
             return msgspec.convert(entry[group.removesuffix("s")], kind)
@@ -191,32 +201,36 @@ def unusable(kubeconfig: Path, why: object) -> ConfigError:
 
 @dataclass(frozen=True)
 class ApiAccess:
-    """How the prober reaches the API by its common endpoint."""
+    """The address and credentials that the prober uses for the load-balanced API endpoint."""
 
     host: str
     port: int
     server_name: str
     context: ssl.SSLContext
     token: Callable[[], str] = str
-    """Returns the token as it is now, "" where a certificate tells who asks."""
+    """Returns the current bearer token, or "" if a client certificate is used."""
 
     @property
     def headers(self) -> dict[str, str]:
-        """Return the headers that tell who asks."""
+        """Return the HTTP authentication headers."""
         token = self.token()
         return {"authorization": f"Bearer {token}"} if token else {}
 
 
 def load(path: Path, endpoint: str) -> ApiAccess:
-    """Return access to `endpoint` (host:port or URL) for the prober.
+    """Load the prober's credentials for the API at `endpoint` (host:port or URL).
 
-    Plugins are refused: the prober must not run programs, and its credentials must outlast the API
-    servers that it watches being replaced. So are proxies, whose faults it would measure."""
-    chosen = current(path)
-    context = chosen.tls()
+    Exec plugins are rejected, because the prober must not run commands and its credentials must
+    stay valid while API servers are replaced. Proxies are rejected, because their failures would be
+    measured as cluster downtime.
+    """
+    kube_context = current(path)
+    context = kube_context.tls()
     context.set_alpn_protocols(["h2"])
-    by_token = not (chosen.user.client_certificate_data or chosen.user.client_certificate)
-    if why := _not_for_the_prober(chosen, by_token):
+    by_token = not (
+        kube_context.user.client_certificate_data or kube_context.user.client_certificate
+    )
+    if why := _not_for_the_prober(kube_context, by_token):
         raise ConfigError(str(path), [why])
     url = urlsplit(endpoint if "//" in endpoint else f"https://{endpoint}")
     if url.scheme != "https" or not url.hostname:
@@ -224,35 +238,36 @@ def load(path: Path, endpoint: str) -> ApiAccess:
     return ApiAccess(
         url.hostname,
         url.port or 443,
-        chosen.cluster.tls_server_name or url.hostname,
+        kube_context.cluster.tls_server_name or url.hostname,
         context,
-        chosen.token if by_token else str,
+        kube_context.token if by_token else str,
     )
 
 
 def _not_for_the_prober(chosen: Context, by_token: bool) -> str:
-    """Return why the prober cannot use a kubeconfig, and which it could; "" if it can."""
+    """Return why the prober cannot use a kubeconfig and how to fix it, or "" if it can."""
     user = chosen.user
     if chosen.cluster.proxy_url:
-        return "its cluster has a `proxy-url`, and the prober uses none: name one without it"
+        return "the prober does not support `proxy-url`: use a kubeconfig without it"
     if user.acts_as:
-        return f"its user acts `as` {user.acts_as}, which the prober does not: name one without it"
+        return (
+            f"its user impersonates {user.acts_as} (`as`), which the prober does not support: "
+            "use a kubeconfig without impersonation"
+        )
     try:
         if not by_token or chosen.token():
             return ""
     except OSError as error:
         raise unusable(chosen.path, error) from error
-    how = f"logs in by the program {user.exec.command}" if user.exec else "has no credentials"
+    how = f"uses the exec plugin {user.exec.command}" if user.exec else "has no credentials"
     return (
-        f"its user {how}, and the prober runs no programs: name a kubeconfig with a client "
-        "certificate, or with a token that lasts as long as the run (`kubectl create token` makes "
-        "one)"
+        f"its user {how}, and the prober needs static credentials: use a kubeconfig with a client "
+        "certificate, or with a token that is valid for the whole run (see `kubectl create token`)"
     )
 
 
 def etcd_context(ca: Path, certificate: Path, key: Path) -> ssl.SSLContext:
-    """Return what mTLS to etcd's client port needs. Raises ConfigError for files that are gone, or
-    of no use."""
+    """Build the mTLS context for etcd. Raise `ConfigError` if a file is missing or invalid."""
     files = ", ".join(map(str, (ca, certificate, key)))
     try:
         context = ssl.create_default_context(cafile=str(ca))
@@ -264,18 +279,21 @@ def etcd_context(ca: Path, certificate: Path, key: Path) -> ssl.SSLContext:
 
 
 def expired(certificate: str) -> str:
-    """Return since when the first certificate of a PEM text is not valid any more; "" if it is."""
-    from cryptography import x509  # which takes its time, and only who connects needs
+    """Return a message if the first certificate in a PEM bundle has expired, otherwise ""."""
+    from cryptography import x509  # slow to import, and only needed to connect
 
     end = x509.load_pem_x509_certificate(certificate.encode()).not_valid_after_utc
     if end > datetime.now(UTC):
         return ""
-    return f"expired on {end:%Y-%m-%d}: renew it, or name another"
+    return f"expired on {end:%Y-%m-%d}: renew it, or use another"
 
 
 def _load_chain(context: ssl.SSLContext, pem: str) -> None:
-    """Load a certificate with its key. OpenSSL takes files only: this one has no name on Linux,
-    and elsewhere lies for a moment where its owner alone may read it."""
+    """Load a certificate and its key from memory into a TLS context.
+
+    OpenSSL only reads files, so this uses an anonymous memfd on Linux and a short-lived temporary
+    file, readable only by its owner, elsewhere.
+    """
     if hasattr(os, "memfd_create"):
         with open(os.memfd_create("pawl-credential", os.MFD_CLOEXEC), "w") as file:
             file.write(pem)
@@ -289,5 +307,5 @@ def _load_chain(context: ssl.SSLContext, pem: str) -> None:
 
 
 def _no_passphrase() -> str:
-    """OpenSSL would ask the terminal."""
+    """Return an empty passphrase, so that OpenSSL does not prompt on the terminal."""
     return ""

@@ -1,7 +1,7 @@
-"""Notices that an upgrade has moved to another machine, by the Lease of who runs it.
+"""Watch the run's Lease to detect that another machine has taken over the upgrade.
 
-Whoever was killed leaves its prober, so that what follows is measured too. Who goes on with the run
-on the same machine adopts it; on another one, it starts its own.
+A prober keeps running if its pawl process is killed, so that measurement continues. A process that
+resumes the run on the same machine adopts that prober. On another machine, it starts a new one.
 """
 
 from __future__ import annotations
@@ -27,26 +27,28 @@ class _Lease(msgspec.Struct):
 
 
 def machine_of(holder: str) -> str:
-    """Return how the names of all processes on a holder's machine begin."""
+    """Return the prefix of a Lease holder identity that identifies its machine."""
     return holder.rsplit("/", 2)[0] + "/"
 
 
 async def moved(client: ApiClient, holder: str, here: asyncio.Event) -> str:
-    """Return who runs the upgrade, as soon as that is a process of another machine than `holder`.
-    One that had the Lease before, and has not taken it again, is none. `here` is set when the
-    upgrade is seen to run on this machine."""
+    """Wait until a process on another machine acquires the Lease, and return its identity.
+
+    A previous holder that has not reacquired the Lease does not count. `here` is set once the Lease
+    is held on the same machine as `holder`.
+    """
     machine = machine_of(holder)
-    known: int | None = None
+    known_epoch: int | None = None
     while True:
         found = await client.request("get lease", Ask("GET", f"{LEASES}/{NAME}"), (200, 404))
         if found.record.ok and found.answer:
             lease = msgspec.json.decode(found.answer.body, type=_Lease).spec
-            now, epoch = lease.holder or "", lease.epoch or 0
-            if now.startswith(machine):
+            current_holder, epoch = lease.holder or "", lease.epoch or 0
+            if current_holder.startswith(machine):
                 here.set()
-                known = epoch
-            elif known is None:
-                known = epoch
-            elif now and epoch > known:
-                return now
+                known_epoch = epoch
+            elif known_epoch is None:
+                known_epoch = epoch
+            elif current_holder and epoch > known_epoch:
+                return current_holder
         await asyncio.sleep(LOOK)

@@ -1,4 +1,4 @@
-"""Even pacing for the lanes: a request that is late does not make the next ones come in a bunch."""
+"""Run probes at a fixed rate without catch-up bursts, and restart probes that crash."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Any
 
 
 async def every(seconds: float, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Open loop: start `work` each `seconds`, whether or not the last one has ended.
+    """Start `work` at a fixed interval, without waiting for earlier calls to finish (open loop).
 
-    A closed loop would stop asking while the cluster stalls, and so hide the requests that users
-    would have made meanwhile ("coordinated omission"). Up to 200 may be under way; all end when
-    this is cancelled, and when one of them raises.
+    A closed loop would stop sending requests while the cluster stalls, and so hide the requests
+    that users would have made ("coordinated omission"). At most 200 calls run concurrently. All are
+    canceled if this task is canceled or if one of them raises.
     """
     loop = asyncio.get_running_loop()
     pending: set[asyncio.Task[None]] = set()
@@ -21,17 +21,19 @@ async def every(seconds: float, work: Callable[[], Coroutine[Any, Any, None]]) -
         while True:
             await asyncio.sleep(max(0.0, due - loop.time()))
             if len(pending) < 200:
-                begun = group.create_task(work())
-                pending.add(begun)
-                begun.add_done_callback(pending.discard)
+                task = group.create_task(work())
+                pending.add(task)
+                task.add_done_callback(pending.discard)
             due = max(due + seconds, loop.time())
 
 
 async def kept_alive(
     work: Callable[[], Coroutine[Any, Any, None]], told: Callable[[str], None]
 ) -> None:
-    """Do `work`, and begin it again a second after a fault of the prober itself: what no longer
-    asks sees nothing fail. `told` gets a sentence, once where the same fault comes again."""
+    """Run a probe and restart it one second after a crash, because a dead probe hides failures.
+
+    `told` is called with an error message, only once for consecutive identical errors.
+    """
     last = ""
     while True:
         try:
@@ -39,6 +41,6 @@ async def kept_alive(
         except Exception as error:
             fault = repr(error)
         if fault != last:
-            told(f"a fault of the prober has interrupted this measurement: {fault}")
+            told(f"an internal prober error interrupted this measurement: {fault}")
         last = fault
         await asyncio.sleep(1.0)

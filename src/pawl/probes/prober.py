@@ -1,4 +1,4 @@
-"""The whole prober: all lanes under one loop, from the first signal of life to the reading back."""
+"""The prober's main loop, which runs all probes and verifies the etcd writes at the end."""
 
 from __future__ import annotations
 
@@ -33,7 +33,8 @@ from pawl.report.evidence import Note, Started, Stopped
 
 
 def read_config(path: Path) -> Config:
-    """Return the configuration that pawl has written for its prober. Raises ConfigError."""
+    """Load the configuration that pawl wrote for the prober. Raise `ConfigError` if it is
+    invalid."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=Config)
     except (OSError, msgspec.DecodeError) as error:
@@ -41,8 +42,10 @@ def read_config(path: Path) -> Config:
 
 
 class Prober:
+    """Runs the API, etcd and Service probes against one cluster and records the results."""
+
     def __init__(self, config: Config, sink: Sink, holder: str = "") -> None:
-        """Make the prober of a cluster; `holder` runs its upgrade, and is "" for nobody."""
+        """Create a prober. `holder` is the Lease identity of the upgrade process, or "" if none."""
         self._config = config
         self._sink = sink
         self._holder = holder
@@ -56,12 +59,12 @@ class Prober:
         members = () if config.ssh.forward else config.with_role("etcd")
         self._etcd_hosts = [(h.name, h.address) for h in members]
         self._stop = asyncio.Event()
-        self._why = "the longest allowed time has passed"
+        self._why = "the maximum run time was reached"
         self._here, self._moved = asyncio.Event(), False
 
     @cached_property
     def _etcd_context(self) -> ssl.SSLContext:
-        """Made for the first member: a cluster that is known by its API alone has no
+        """Build the etcd TLS context lazily, because API-only clusters have no etcd
         certificates."""
         etcd = self._config.etcd
         return kubeconfig.etcd_context(Path(etcd.ca), Path(etcd.cert), Path(etcd.key))
@@ -79,7 +82,8 @@ class Prober:
         self._stop.set()
 
     async def run(self) -> None:
-        """Until `stop` or `max_hours`; then read back, clean up and write the last line."""
+        """Probe until `stop` is called or `max_hours` elapse, then verify the writes and clean
+        up."""
         p = self._config.probes
         writes = p.etcd_writes_per_second if self._etcd_hosts else 0.0
         lanes = {
@@ -99,13 +103,13 @@ class Prober:
         )
         self._sink.flush()
         watchers = [self._guard("evidence", self._while_useful)]
-        new, kept, other = self._pools
-        fresh = ApiClient(new, "api new", fresh=True, deadline=self._deadline)
-        reused = ApiClient(kept, "api reused", fresh=False, deadline=self._deadline)
-        helper = ApiClient(other, "api prober", fresh=False, deadline=self._deadline)
+        new_pool, reused_pool, helper_pool = self._pools
+        fresh = ApiClient(new_pool, "api new", fresh=True, deadline=self._deadline)
+        reused = ApiClient(reused_pool, "api reused", fresh=False, deadline=self._deadline)
+        helper = ApiClient(helper_pool, "api prober", fresh=False, deadline=self._deadline)
         await self._prepare(helper)
         ledger = api.Ledger(self._sink, self._name)
-        watch = api.Watch(kept, self._sink, ledger, helper)
+        watch = api.Watch(reused_pool, self._sink, ledger, helper)
         nodes = services.NodeList(helper)
         writers = etcd.Writers(
             self._run,
@@ -131,7 +135,7 @@ class Prober:
         try:
             await asyncio.wait_for(watch.ready.wait(), self._deadline)
         except TimeoutError:
-            self._note("watch", "it could not be opened at the start; it is tried again")
+            self._note("watch", "the watch could not be opened at startup; retrying")
         for name, client in (("new", fresh), ("reused", reused)):
             lane = api.ApiLane(f"api {name}", client, self._sink, ledger, p.api_per_second)
             lanes_running.append(self._guard(lane.name, lane.run))
@@ -168,51 +172,55 @@ class Prober:
         self._sink.close()
 
     async def _read_back(self, writers: etcd.Writers) -> None:
-        """Read back what this prober has written, and in a fleet what others wrote before the
-        upgrade came to this machine."""
+        """Verify this prober's etcd writes and, in a fleet, those of earlier probers elsewhere."""
         members = self._named()
         await etcd.read_back(members, self._run, writers.acked, self._sink)
         await etcd.hashes([gateway for _, gateway in members], self._sink)
-        rows = [(writer, 0, len(own)) for writer, own in enumerate(writers.acked)]
-        if why := await etcd.clean(members, self._run, rows):
+        ranges = [(writer, 0, len(acked)) for writer, acked in enumerate(writers.acked)]
+        if why := await etcd.clean(members, self._run, ranges):
             self._note("etcd", f"the keys under /pawl-probe/{self._run}/ were not removed: {why}")
         if self._here.is_set() and self._config.store:
             try:
                 await etcd.read_left(members, self._machine, self._sink)
             except (TryFailed, TimeoutError) as failure:
-                self._note("etcd", f"what other probers wrote was not read back: {failure}")
+                self._note("etcd", f"could not verify the writes of other probers: {failure}")
 
     async def _while_useful(self) -> None:
-        """Stop the prober when its evidence file was removed, or when the cluster has not answered
-        for `probes.give_up` seconds: it was taken down, and the rest would be load alone."""
+        """Stop the prober if its output file is deleted or the cluster appears to be gone.
+
+        A cluster that has not responded for `probes.give_up` seconds is assumed to be shut down.
+        """
         silence = self._config.probes.give_up
         while True:
             await asyncio.sleep(1.0)
             if self._sink.gone:
                 return self.stop("its evidence file was removed")
             if self._sink.unanswered > silence:
-                return self.stop(f"the cluster has not answered for {duration(silence)}")
+                return self.stop(f"the cluster has not responded for {duration(silence)}")
 
     async def _while_run_here(self, client: ApiClient) -> None:
-        """Stop the prober when another machine runs the upgrade: that one measures for itself. In a
-        fleet, whose reports have the evidence of both, it reads back what this one has written."""
-        now = await moved(client, self._holder, self._here)
+        """Stop the prober when another machine takes over the upgrade and starts its own prober.
+
+        In a fleet, reports combine the records of both probers, and the new prober verifies this
+        prober's writes.
+        """
+        new_holder = await moved(client, self._holder, self._here)
         self._moved = bool(self._config.store)
-        self.stop(f"{now} runs the upgrade now")
+        self.stop(f"{new_holder} has taken over the upgrade")
 
     async def _prepare(self, helper: ApiClient) -> None:
-        """Make the namespace and one object; that of an earlier prober may still be terminating."""
+        """Create the probe namespace and ConfigMap, retrying if an old namespace is terminating."""
         for _ in range(30):
-            made = await api.ensure_namespace(helper)
+            namespace = await api.ensure_namespace(helper)
             if self._stop.is_set():
                 return
-            if made.record.ok:
-                ask = Ask("POST", api.CONFIGMAPS, api.config_map("kept", "kept"), api.JSON)
-                kept = await helper.request("create", ask, (201, 409))
-                if kept.record.ok:
+            if namespace.record.ok:
+                request = Ask("POST", api.CONFIGMAPS, api.config_map("kept", "kept"), api.JSON)
+                created = await helper.request("create", request, (201, 409))
+                if created.record.ok:
                     return
             await asyncio.sleep(0.5)
-        self._note("api", "the namespace pawl-probe could not be prepared; API lanes will fail")
+        self._note("api", "could not set up the namespace pawl-probe; the API probes will fail")
 
     def _note(self, lane: str, text: str) -> None:
         self._sink.write(Note(at=time.time(), lane=lane, text=text))
@@ -220,7 +228,7 @@ class Prober:
     def _guard(
         self, lane: str, work: Callable[[], Coroutine[Any, Any, None]]
     ) -> asyncio.Task[None]:
-        """Run a lane so that a fault in it is noted, and ends neither it nor another."""
+        """Start a probe task that is restarted after a crash and does not affect other probes."""
         return asyncio.create_task(kept_alive(work, partial(self._note, lane)))
 
 
@@ -231,7 +239,7 @@ async def _cancel(tasks: list[asyncio.Task[None]]) -> None:
 
 
 async def main(config: Config, out: Path, max_hours: float | None = None, holder: str = "") -> None:
-    """Until SIGTERM or SIGINT, which end with the reading back."""
+    """Run the prober until SIGTERM or SIGINT, then verify its etcd writes and exit."""
     if max_hours is not None:
         probes = msgspec.structs.replace(config.probes, max_hours=max_hours)
         config = msgspec.structs.replace(config, probes=probes)

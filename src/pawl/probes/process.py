@@ -1,8 +1,8 @@
-"""Start, find and end the prober as a process that nobody's death takes along.
+"""Start, find and stop the prober, a detached process that survives if pawl is killed.
 
-One prober for each state directory: `start` adopts one that is running already (a resumed run finds
-the prober of the killed one still measuring). A process is known by pid *and* start time, so a
-reused pid is never signalled. It is given its configuration as pawl has read it.
+There is one prober per state directory. `start` adopts a running prober, so a resumed run reuses
+the prober of the killed process. A prober is identified by its PID and start time, so a reused PID
+is never signaled. The prober receives the configuration as pawl parsed it.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ PID_FILE = "prober.json"
 CONFIG_FILE = "cluster.json"
 LOG_FILE = "prober.log"
 START_SECONDS = 40.0
-"""To wait for its first second of measurement; imports alone take 1 s on a busy machine."""
+"""Timeout for the prober's first second of measurements. Imports alone take 1 s on a busy host."""
 STOP_SECONDS = 300.0
-"""To wait for the reading back: about 1 s for each 100,000 writes and member, and as long to remove
-them. Twelve hours have two million."""
+"""Timeout for the prober to verify its etcd writes and exit. Verification takes about 1 s per
+100,000 writes per member, and deletion takes as long. Twelve hours produce two million writes."""
 
 LAST = 1 << 16
-"""Bytes at the end of its file that hold a whole record for certain."""
+"""Number of bytes at the end of a probe file that always include one complete record."""
 
 
 class Handle(msgspec.Struct, frozen=True, kw_only=True):
-    """A prober. `started` is the kernel's start time of the process, in clock ticks since boot."""
+    """Identifies a prober process. `started` is its start time in clock ticks since boot."""
 
     pid: int
     started: int
@@ -51,12 +51,12 @@ class Handle(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def directory(state: Path) -> Path:
-    """Where evidence of a cluster lies, below its state directory."""
+    """Return the directory for probe records within a cluster's state directory."""
     return state / "probes"
 
 
 def running(out_dir: Path) -> Handle | None:
-    """Return the prober that measures into `out_dir` now; None if there is none."""
+    """Return the running prober that writes to `out_dir`, or None."""
     try:
         handle = msgspec.json.decode((out_dir / PID_FILE).read_bytes(), type=Handle)
     except (OSError, msgspec.DecodeError):
@@ -65,8 +65,10 @@ def running(out_dir: Path) -> Handle | None:
 
 
 def detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
-    """Start a command that outlives this process and its terminal, and return it. `log` (0600)
-    holds what it prints, in place of what was there. Raises OSError."""
+    """Start a command that outlives this process and its terminal.
+
+    Its output overwrites the file `log` (mode 0600). Raises `OSError` if it cannot start.
+    """
     logging.getLogger("pawl.process").info("starting in the background: %s", " ".join(argv))
     out = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     try:
@@ -85,11 +87,14 @@ def detached(argv: list[str], log: Path) -> subprocess.Popen[bytes]:
 def start(
     config: Config, out_dir: Path, max_hours: float | None = None, holder: str = ""
 ) -> Handle:
-    """Start a prober, or adopt the one that runs; returns when it has measured its first second.
-    That of an upgrade, which `holder` runs, ends when another machine goes on with it.
+    """Start a prober or adopt a running one. A new prober must record one second of data first.
 
-    Blocking (seconds): from async code call it in a thread. Raises PawlError with the prober's own
-    words when it does not come up; nothing is left running then.
+    This blocks for several seconds, so async code must call it in a thread. If `holder` identifies
+    an upgrade process, the prober exits when another machine takes over that upgrade.
+
+    Raises:
+        PawlError: The prober did not start. The message includes its log, and no process is left
+            running.
     """
     if adopted := running(out_dir):
         return adopted
@@ -100,10 +105,10 @@ def start(
         for n in range(1000)
         if not (p := out_dir / f"probe-{stamp}{f'-{n}' if n else ''}.ndjson").exists()
     )
-    told = out_dir / CONFIG_FILE
-    # It needs no policy, and that of a run which a fleet has begun may stand in no pawl.yaml.
-    _save(told, replace(config, policy=PolicyConfig()))
-    argv = [sys.executable, "-m", "pawl.probes", str(told.resolve()), "--out", str(path)]
+    config_file = out_dir / CONFIG_FILE
+    # The prober needs no policy, and a fleet run's policy may not be valid in a pawl.yaml.
+    _save(config_file, replace(config, policy=PolicyConfig()))
+    argv = [sys.executable, "-m", "pawl.probes", str(config_file.resolve()), "--out", str(path)]
     if max_hours is not None:
         argv += ["--max-hours", str(max_hours)]
     if holder:
@@ -120,17 +125,20 @@ def start(
                 process.kill()
                 process.wait()
             (out_dir / PID_FILE).unlink(missing_ok=True)
-            said = (out_dir / LOG_FILE).read_text().strip()[-2000:]
+            log_tail = (out_dir / LOG_FILE).read_text().strip()[-2000:]
             raise PawlError(
                 f"the prober did not start measuring{late}: "
-                + (said or f"it said nothing; see {out_dir / LOG_FILE}")
+                + (log_tail or f"it printed no output; see {out_dir / LOG_FILE}")
             )
         time.sleep(0.1)
     return handle
 
 
 def stop(handle: Handle, timeout: float = STOP_SECONDS) -> bool:
-    """SIGTERM, then wait for the reading back. False if it had to be left (it ends by itself)."""
+    """Send SIGTERM to the prober and wait for it to verify its etcd writes and exit.
+
+    Returns False on timeout. The prober then still exits on its own.
+    """
     if _alive(handle):
         os.kill(handle.pid, signal.SIGTERM)
     end = time.monotonic() + timeout
@@ -144,7 +152,7 @@ def stop(handle: Handle, timeout: float = STOP_SECONDS) -> bool:
 
 
 class ProberProcess:
-    """`pawl.ports.prober.Prober`: measures the cluster of `config` into `out_dir`."""
+    """Implements `pawl.ports.prober.Prober` with a background process that writes to `out_dir`."""
 
     def __init__(self, config: Config, out_dir: Path, holder: str = "") -> None:
         self._config, self._out_dir, self._holder = config, out_dir, holder
@@ -173,15 +181,18 @@ class ProberProcess:
 
     def records(self, start: float, end: float) -> Iterator[evidence.AnyRecord]:
         for path in sorted(self._out_dir.glob("probe-*.ndjson")):
-            ends = _first_and_last(path)
-            if ends and ends[0].at <= end and ends[-1].at >= start:
+            edge_records = _first_and_last(path)
+            if edge_records and edge_records[0].at <= end and edge_records[-1].at >= start:
                 with path.open("rb") as lines:
                     yield from evidence.parse(lines)
 
 
 def _first_and_last(path: Path) -> tuple[evidence.AnyRecord, ...]:
-    """Return the first record of a file and the last ones. Each run leaves a file, of 20 MB for an
-    hour, and a report needs one or two of them."""
+    """Return the first record and the last few records of a probe file.
+
+    This avoids parsing every file: each run leaves about 20 MB per hour, and a report needs only
+    one or two files.
+    """
     with path.open("rb") as file:
         first = file.readline()
         file.seek(max(len(first), path.stat().st_size - LAST))
@@ -194,7 +205,8 @@ def _alive(handle: Handle) -> bool:
 
 
 def _reap(pid: int) -> None:
-    """Collect it if it was our child; a zombie would look alive for ever."""
+    """Reap the process if it is a child of this one, because a zombie would appear alive
+    forever."""
     try:
         os.waitpid(pid, os.WNOHANG)
     except ChildProcessError:
@@ -202,8 +214,10 @@ def _reap(pid: int) -> None:
 
 
 def start_time(pid: int) -> int | None:
-    """Return when a process began, in clock ticks since boot (field 22 of /proc/PID/stat); None
-    when it is gone, or a zombie."""
+    """Return a process's start time in clock ticks since boot (field 22 of /proc/PID/stat).
+
+    Returns None if the process has exited or is a zombie.
+    """
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:

@@ -1,10 +1,12 @@
-"""When a real client tries again, as one pure table: Go's transport below, client-go above.
+"""The retry rules of Go's HTTP transport and client-go, as pure functions.
+
+client-go retries up to ten times and waits 1 s after a retryable error ("artificial Retry-After").
+Only a GET is retried after a lost connection. A 429 or 5xx is retried for any verb if the response
+has a Retry-After header. The prober's etcd writes can always be retried, because each has a unique
+key and value.
 
 Sources: golang.org/x/net/http2 `shouldRetryRequest`; net/http `persistConn.shouldRetryRequest`;
-k8s.io/client-go v0.37 rest/request.go (`isErrRetryableFunc`) and rest/with_retry.go: ten retries,
-an error that may be retried waits 1 s ("artificial Retry-After"), GET alone is repeated after a
-lost connection, 429 and 5xx are repeated for every verb where the server says Retry-After.
-etcd's writes here may always be repeated: key and value are unique to the request.
+k8s.io/client-go v0.37 rest/request.go (`isErrRetryableFunc`) and rest/with_retry.go.
 """
 
 from __future__ import annotations
@@ -16,21 +18,21 @@ from pawl.probes.transport import Answer, ConnectionLost, NotProcessed, StreamRe
 MAX_RETRIES = 10
 """client-go's default `maxRetries`."""
 TRANSPORT_RETRIES = 6
-"""Go's HTTP/2 transport gives up after six tries of its own."""
+"""Number of retries after which Go's HTTP/2 transport gives up."""
 ERROR_WAIT = 1.0
-"""Seconds that client-go waits after an error that may be retried."""
+"""Seconds that client-go waits after a retryable error."""
 
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """Try again after `wait` seconds; `rule` names why, as the report shows it."""
+    """A decision to retry after `wait` seconds. `rule` is the reason shown in the report."""
 
     rule: str
     wait: float
 
 
 def after_failure(method: str, failure: TryFailed, transport_retries: int) -> Retry | None:
-    """Return how client-go retries a request without an answer; None if it does not."""
+    """Return how client-go retries a request that got no response, or None if it does not retry."""
     match failure:
         case NotProcessed() if transport_retries < TRANSPORT_RETRIES:
             return Retry("not-processed", 0.0 if transport_retries == 0 else 0.1)
@@ -41,7 +43,7 @@ def after_failure(method: str, failure: TryFailed, transport_retries: int) -> Re
 
 
 def after_answer(answer: Answer) -> Retry | None:
-    """client-go's `checkWait`: 429 and 5xx with a Retry-After of whole seconds, any verb."""
+    """Apply client-go's `checkWait`: retry a 429 or 5xx that has an integer Retry-After header."""
     if answer.status != 429 and answer.status // 100 != 5:
         return None
     seconds = answer.headers.get("retry-after", "")

@@ -1,9 +1,8 @@
-"""The workloads' lanes: their users, with a new connection for each request.
+"""Service probes, which simulate users of a workload with a new connection for each request.
 
-With `node_port` the lane plays the load balancer that a cloud puts before NodePorts: it knows the
-nodes that are Ready and not being taken away (read through the API each second), and gives a
-request whose connection was refused to the next node. That is a connection retry, not a request
-retry: once bytes were sent, a failure is a failure.
+With `node_port`, the probe acts like a cloud load balancer in front of a NodePort. It polls the API
+every second for nodes that are Ready and not being removed, and tries the next node if a connection
+is refused. Only the connection is retried: an error after the request was sent counts as a failure.
 """
 
 from __future__ import annotations
@@ -29,11 +28,11 @@ DIAL_SECONDS = 0.5
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 TO_BE_DELETED = "ToBeDeletedByClusterAutoscaler"
 _Target = tuple[str, int, str, ssl.SSLContext | None]
-"""Host, port, what is asked for, and how the server must prove itself."""
+"""The host, port, request path and TLS context of a probe target."""
 
 
 class NodeList:
-    """Addresses that a cloud's load balancer would use now."""
+    """Tracks the addresses of the nodes that a cloud load balancer would currently use."""
 
     def __init__(self, client: ApiClient) -> None:
         self._client = client
@@ -61,13 +60,15 @@ def eligible(node: dict[str, Any]) -> str:
     if conditions.get("Ready") != "True":
         return ""
     for address in status.get("addresses", []):
-        told = str(address.get("address"))  # by its kubelet; the API takes any text
-        if address.get("type") == "InternalIP" and is_ip(told) and "%" not in told:
-            return told
+        ip = str(address.get("address"))  # set by the kubelet; not validated by the API
+        if address.get("type") == "InternalIP" and is_ip(ip) and "%" not in ip:
+            return ip
     return ""
 
 
 class ServiceLane:
+    """Sends HTTP GET requests to one Service at a fixed rate and records the results."""
+
     def __init__(
         self,
         probe: ServiceProbe,
@@ -104,20 +105,20 @@ class ServiceLane:
     def _target(self, url: str) -> _Target:
         parts = urlsplit(url)
         tls = self._tls if parts.scheme == "https" else None
-        asked = urlunsplit(("", "", parts.path or "/", parts.query, ""))
-        return parts.hostname or "", parts.port or (443 if tls else 80), asked, tls
+        path = urlunsplit(("", "", parts.path or "/", parts.query, ""))
+        return parts.hostname or "", parts.port or (443 if tls else 80), path, tls
 
     async def _once(self) -> None:
         targets = self._targets()
         if not targets:
             return
-        began_wall, began = time.time(), time.monotonic()
-        status, error, rules, tries, where = 0, "", [], 0, ""
+        started_at, started = time.time(), time.monotonic()
+        status, error, rules, tries, target = 0, "", [], 0, ""
         try:
             async with asyncio.timeout(self._deadline):
                 for host, port, path, tls in targets:
                     tries += 1
-                    where = f"{host}:{port}"
+                    target = f"{host}:{port}"
                     try:
                         last = tries == len(targets)
                         status = await self._get(host, port, path, tls, last=last)
@@ -130,25 +131,26 @@ class ServiceLane:
                         error = f"{type(failure).__name__}: {failure}"
                         break
         except TimeoutError:
-            error = f"no answer within {self._deadline:g} s"
+            error = f"no response within {self._deadline:g} s"
         self._sink.write(
             Request(
-                at=round(began_wall, 4),
+                at=round(started_at, 4),
                 lane=f"service {self._probe.name}",
                 op="get",
-                ms=round((time.monotonic() - began) * 1000, 2),
+                ms=round((time.monotonic() - started) * 1000, 2),
                 status=status,
                 tries=tries,
                 rules=tuple(rules),
                 error=error,
-                target=where,
+                target=target,
             )
         )
 
     async def _get(
         self, host: str, port: int, path: str, tls: ssl.SSLContext | None, *, last: bool
     ) -> int:
-        """`last`: there is no other address to turn to, so the dial may take the whole deadline."""
+        """Send a GET and return its status. For the `last` target, the connect timeout is
+        skipped."""
         try:
             async with asyncio.timeout(None if last else DIAL_SECONDS):
                 connection = await Http1Connection.open(host, port, tls)

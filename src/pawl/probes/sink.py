@@ -1,9 +1,8 @@
-"""Where records go: an append-only file, flushed and synced once a second, never read back here.
+"""Write probe records to an append-only file that is flushed and synced once per second.
 
-The file is 0600: it names hosts and object names, though no secret. A full disk on the operator's
-machine must not become the upgrade's problem: what it does not take is kept in memory and written
-later, up to `HELD` bytes. What is dropped then has no ticks either, so the report says that it was
-not measured.
+The file has mode 0600 because it contains host and object names, although no secrets. A full disk
+must not affect the upgrade, so unwritten records are buffered in memory, up to `HELD` bytes. If the
+buffer is dropped, that period has no ticks either, and the report shows it as not measured.
 """
 
 from __future__ import annotations
@@ -20,13 +19,13 @@ import msgspec
 from pawl.report.evidence import AnyRecord, EtcdWrite, Request
 
 LIMIT = 4 << 30
-"""Bytes that a file may have."""
+"""Maximum size of a probe file, in bytes."""
 HELD = 64 << 20
-"""Bytes that are kept while the disk is full: those of about three hours."""
+"""Maximum bytes buffered while the disk is full, which is about three hours of records."""
 
 
 class Sink:
-    """Takes records in the prober's own loop; `flush` is called once a second, from a thread."""
+    """Buffers probe records from the event loop. A worker thread calls `flush` once per second."""
 
     def __init__(self, path: Path) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_EXCL | os.O_CLOEXEC
@@ -39,27 +38,27 @@ class Sink:
 
     @property
     def gone(self) -> bool:
-        """Whether the file was removed: what is written now, nobody will ever read."""
+        """Return whether the output file has been deleted."""
         return os.fstat(self._file).st_nlink == 0
 
     @property
     def unanswered(self) -> float:
-        """Return the seconds since a request succeeded, or since the start."""
+        """Return the seconds since the last successful request, or since the prober started."""
         return time.monotonic() - self._answered
 
     def write(self, record: AnyRecord) -> None:
-        """Take a record, which `flush` writes."""
+        """Queue a probe record for the next `flush`."""
         if isinstance(record, Request | EtcdWrite) and record.ok:
             self._answered = time.monotonic()
         self._lines.append(msgspec.json.encode(record) + b"\n")
 
     def flush(self) -> None:
-        """Write what has come. It costs up to a disk write's time: call it from a thread."""
+        """Write the queued records to disk. This blocks, so call it from a worker thread."""
         with self._flushing:
             while self._lines:
                 self._held += self._lines.popleft()
             if len(self._held) > min(HELD, self._left):
-                self._held[:] = b"\n"  # it ends the line that was written in part
+                self._held[:] = b"\n"  # terminate a partially written line
             with suppress(OSError):
                 while self._held:
                     written = os.write(self._file, self._held)

@@ -1,7 +1,7 @@
-"""What both HTTP clients speak: requests, answers, and the ways in which a try can end badly.
+"""Request, response and error types shared by the prober's HTTP/1.1 and HTTP/2 clients.
 
-The exceptions are as fine as the retry rules of real clients need them (see `retries`): whether
-the server can have seen the request decides whether a write may be sent again.
+The exceptions distinguish the cases that the retry rules need (see `retries`). A write can be
+retried only if the server cannot have processed it.
 """
 
 from __future__ import annotations
@@ -9,12 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 MOST = 64 << 20
-"""Bytes of an answer. The largest, a list of 500 nodes, has some 15 MB."""
+"""Maximum response size. The largest expected response, a list of 500 nodes, is about 15 MB."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A complete answer; header names are lower case."""
+    """A complete HTTP response. Header names are lowercase."""
 
     status: int
     headers: dict[str, str]
@@ -23,7 +23,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """A request. `path` carries the query."""
+    """An HTTP request. `path` includes the query string."""
 
     method: str
     path: str
@@ -32,27 +32,27 @@ class Ask:
 
 
 class TryFailed(Exception):
-    """One try got no complete answer. The text is short and holds no secret."""
+    """A request attempt got no complete response. The message is short and contains no secrets."""
 
 
 class DialFailed(TryFailed):
-    """No connection: refused, unreachable, or the TLS handshake did not finish."""
+    """The connection was refused, the host was unreachable, or the TLS handshake failed."""
 
 
 class NotProcessed(TryFailed):
-    """The server promised not to have processed it (GOAWAY, REFUSED_STREAM, or never sent)."""
+    """The server did not process the request (GOAWAY, REFUSED_STREAM, or it was never sent)."""
 
 
 class ConnectionLost(TryFailed):
-    """The connection ended without an answer: the server may or may not have processed it."""
+    """The connection closed without a response. The server may have processed the request."""
 
 
 class StreamReset(TryFailed):
-    """The server reset this stream with an error: it may or may not have been processed."""
+    """The server reset the stream with an error. It may have processed the request."""
 
 
 class Endless(TryFailed):
-    """More came than any answer has. It was read no further."""
+    """The response exceeded the size limit, and the rest of it was not read."""
 
     def __init__(self, most: int) -> None:
-        super().__init__(f"the answer has more than {most >> 20} MB")
+        super().__init__(f"the response is larger than {most >> 20} MB")

@@ -1,2 +1,4 @@
-"""What Terraform (or OpenTofu) says in JSON, and whether pawl lets it happen. Pure: who calls it is
-`adapters/machines/terraform`."""
+"""Parse Terraform and OpenTofu JSON plans and decide whether pawl may apply them.
+
+This package does no I/O. `adapters/machines/terraform` runs the commands.
+"""

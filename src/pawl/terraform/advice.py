@@ -1,5 +1,7 @@
-"""What makes a module unsafe for a roll, and the lines that fix it, told from plans that are never
-applied."""
+"""Find problems that make a Terraform module unsafe for a rolling upgrade, and suggest fixes.
+
+The problems are detected in trial plans that are never applied.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +14,15 @@ from pawl.terraform.policy import problems
 from pawl.terraform.resource_types import MACHINES
 
 MAPS = ("labels", "metadata", "tags")
-"""Attributes of which single keys can be ignored."""
+"""Map attributes whose individual keys can be listed in `ignore_changes`."""
 NO_IMAGE = (f'variable "{IMAGE}" {{', "  type    = map(map(string))", "  default = {}", "}")
 
 
 class Advice(msgspec.Struct, frozen=True, kw_only=True):
-    """One thing to fix. `place` says where the `lines` belong; `refuses`: pawl makes no machine
-    anew before that is done."""
+    """A problem in a Terraform module, with the HCL `lines` that fix it and their `place`.
+
+    If `refuses` is true, pawl does not replace any machine until the problem is fixed.
+    """
 
     what: str
     place: str = ""
@@ -27,32 +31,32 @@ class Advice(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def no_image() -> Advice:
-    """Return what to do where the variable is not declared."""
+    """Return the advice for a module that does not declare the `image` variable."""
     return Advice(
-        what=f"the module has no variable `{IMAGE}`, in which pawl says what the machine that it "
-        "makes is made from",
-        place="the root module; take a machine's version from it, else from git: "
+        what=f"the module has no variable `{IMAGE}`, which pawl uses to pass the versions of a "
+        "new machine",
+        place="the root module; read each machine's version from it, with a fallback: "
         "try(var.image[each.key].etcd, var.etcd)",
         lines=NO_IMAGE,
     )
 
 
 def no_output(plan: TerraformPlan) -> Advice:
-    """Return the output `pawl` that is missing, for the machines that are there."""
+    """Return the advice for a module without the output `pawl`, including a template for it."""
     found = next((r for r in plan.resource_changes if r.type in MACHINES), None)
     kind, name = (found.type, found.name) if found else ("aws_instance", "member")
     return Advice(
-        what=f"the module has no output `{OUTPUT}`, so pawl does not know its machines",
+        what=f"the module has no output `{OUTPUT}`, so pawl cannot find its machines",
         place="the root module; then apply it once",
         lines=(
             f'output "{OUTPUT}" {{',
             f"  value = {{ for name, m in {kind}.{name} : name => {{",
             f'    resource = "{kind}.{name}[\\"${{name}}\\"]"',
             "    id       = m.id",
-            "    address  = …  # of what stays: its network interface, or a variable",
+            "    address  = …  # from a network interface or variable that outlives the machine",
             '    roles    = ["etcd"]',
-            "    versions = { etcd = … }  # what the machine was made from, such as a tag of it",
-            "    disk     = …  # the id of its data disk",
+            "    versions = { etcd = … }  # the installed version, for example from a tag",
+            "    disk     = …  # the ID of its data disk",
             "  } }",
             "}",
         ),
@@ -60,36 +64,38 @@ def no_output(plan: TerraformPlan) -> Advice:
 
 
 def not_ignored(plan: TerraformPlan, machines: Mapping[str, Declared]) -> Iterator[Advice]:
-    """Yield what must be ignored: `plan` gives a machine another image without making it anew, so
-    nothing may happen to it."""
-    there = {m.resource for m in machines.values()}
+    """Yield advice for each machine that lacks the necessary `ignore_changes` entries.
+
+    `plan` changes the image without -replace, so it should not change any machine.
+    """
+    addresses = {m.resource for m in machines.values()}
     for r in plan.changes:
-        if r.address in there:
+        if r.address in addresses:
             names = ", ".join(_changed(r.change))
             yield Advice(
-                what=f"a new version changes {_block(r)} by itself, and all of them at once",
+                what=f"a version change would modify every instance of {_block(r)} at once",
                 place=_block(r),
                 lines=("lifecycle {", f"  ignore_changes = [{names}]", "}"),
             )
 
 
 def refused(plan: TerraformPlan, name: str, versions: Mapping[str, str]) -> Iterator[Advice]:
-    """Yield why pawl would not make this machine anew."""
-    for said in problems(plan, name, versions):
-        yield Advice(what=f"cannot replace {name}: {said}")
+    """Yield advice for each reason why the policy rejects the plan to replace a machine."""
+    for problem in problems(plan, name, versions):
+        yield Advice(what=f"cannot replace {name}: {problem}")
 
 
 def epoch_lost(one: TerraformPlan, other: TerraformPlan, machine: Declared) -> Iterator[Advice]:
-    """Yield what to do where two plans that differ in the epoch alone make the same machine."""
-    made = [
+    """Yield advice if two plans that differ only in the fencing epoch create the same machine."""
+    planned = [
         next((r.change.after for r in plan.resource_changes if r.address == machine.resource), None)
         for plan in (one, other)
     ]
-    if made[0] == made[1]:
+    if planned[0] == planned[1]:
         yield Advice(
-            what="pawl's epoch does not reach a new machine, so until pawl has claimed it "
-            "an older pawl could still change it",
-            place="the first-boot data, which writes it to `layout.epoch` before sshd starts",
+            what="the module does not pass pawl's epoch to a new machine, so a stale pawl process "
+            "could change the machine before pawl claims it",
+            place="the user data, which must write the epoch to `layout.epoch` before sshd starts",
             lines=('try(var.image[each.key].epoch, "0")',),
             refuses=False,
         )
@@ -104,9 +110,9 @@ def disk_of(plan: TerraformPlan, machine: Declared) -> Resource | None:
 
 
 def unprotected(disk: Resource) -> Advice:
-    """Return what to do where Terraform would destroy a disk when asked to."""
+    """Return the advice for a data disk that is not protected by `prevent_destroy`."""
     return Advice(
-        what=f"Terraform destroys {_block(disk)} whenever a plan says so",
+        what=f"{_block(disk)} is not protected from being destroyed by Terraform",
         place=_block(disk),
         lines=("lifecycle { prevent_destroy = true }",),
         refuses=False,
@@ -114,7 +120,7 @@ def unprotected(disk: Resource) -> Advice:
 
 
 def once(found: Iterable[Advice]) -> tuple[Advice, ...]:
-    """Return each advice once, what pawl refuses first."""
+    """Remove duplicate advice and sort blocking problems first."""
     return tuple(sorted(dict.fromkeys(found), key=lambda a: not a.refuses))
 
 
@@ -125,10 +131,10 @@ def _block(resource: Resource) -> str:
 def _changed(change: Change) -> Iterator[str]:
     sides = [side for side in (change.before, change.after) if isinstance(side, Mapping)]
     for name in sorted({n for side in sides for n in side}):
-        was, becomes = change.was(name), change.becomes(name)
-        if was is None or was == becomes:
+        old, new = change.was(name), change.becomes(name)
+        if old is None or old == new:
             continue
-        if name in MAPS and isinstance(was, Mapping) and isinstance(becomes, Mapping):
-            yield from (f'{name}["{k}"]' for k in sorted(was) if was[k] != becomes.get(k))
-        elif becomes is not None:
+        if name in MAPS and isinstance(old, Mapping) and isinstance(new, Mapping):
+            yield from (f'{name}["{k}"]' for k in sorted(old) if old[k] != new.get(k))
+        elif new is not None:
             yield name

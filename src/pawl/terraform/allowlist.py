@@ -39,7 +39,7 @@ def allows(plan: TerraformPlan, resource: Resource) -> bool:
 
 
 def owner(plan: TerraformPlan, resource: Resource) -> str | None:
-    """Return the machine of the output `pawl` that a resource is, or is attached to."""
+    """Return the name of the machine that a resource represents or is attached to, if any."""
     change = resource.change
     states = {r.address: r.change.before for r in plan.resource_changes}
     attributes = change.before or change.after or {}

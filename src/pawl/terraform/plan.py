@@ -1,7 +1,7 @@
-"""What pawl reads of a plan that `terraform show -json` prints, and of a module's output `pawl`.
+"""Parse the plan from `terraform show -json` and a module's output `pawl`.
 
-The format is documented by HashiCorp as "JSON Output Format", version 1.x, and is the same in
-OpenTofu. Unknown fields are passed over; a value of another type is a mistake that is told.
+HashiCorp documents the format as "JSON Output Format", version 1.x, and OpenTofu uses the same
+format. Unknown fields are ignored. A value of the wrong type is reported as an error.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ import msgspec
 from pawl.terraform.configuration import Configuration
 
 OUTPUT = "pawl"
-"""The output in which a module says which machines it makes."""
+"""Name of the Terraform output in which a module lists its machines."""
 IMAGE = "image"
-"""The variable that tells the module what the machine is made from which is made now."""
+"""Name of the Terraform variable that passes the versions of the machine being created."""
 ACKNOWLEDGED = "pawl_acknowledged"
 """The output that lists the reviewed changes that are not on the allow-list."""
 
@@ -24,10 +24,12 @@ AttributePath = tuple[str | int, ...]
 
 
 class Declared(msgspec.Struct, frozen=True, kw_only=True):
-    """One machine of the output `pawl`.
+    """One machine in the Terraform output `pawl`.
 
-    `resource` is its address in the configuration, `disk` the id of the data disk that outlives it,
-    `versions` what it was made from: {"etcd": "3.6.14"}, or {"kubernetes": "1.37.0"}.
+    Attributes:
+        resource: The machine's resource address in the configuration.
+        versions: The versions it was created with: {"etcd": "3.6.14"} or {"kubernetes": "1.37.0"}.
+        disk: The ID of the data disk that outlives the machine.
     """
 
     resource: str
@@ -48,10 +50,11 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
-    """What happens to one thing. Values that are known only afterwards are missing in `after`.
+    """The planned change of a resource or output. `after` omits values unknown until the apply.
 
-    Numbers are read as text: in some clouds a machine's id is "4711", and what hangs on it names it
-    as 4711."""
+    Integers are returned as strings, because some providers use "4711" as a machine's ID but 4711
+    in its attachments.
+    """
 
     actions: tuple[str, ...]
     before: Any = None
@@ -62,15 +65,15 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def nothing(self) -> bool:
-        """Whether the thing stays exactly as it is."""
+        """Return whether the change leaves the resource or output unmodified."""
         return self.actions in (("no-op",), ("read",))
 
     def was(self, name: str) -> Any:
-        """Return an attribute's value before the change; None where there is none."""
+        """Return an attribute's value before the change, or None if it had none."""
         return _value(self.before, name)
 
     def becomes(self, name: str) -> Any:
-        """Return an attribute's value afterwards; None where it is not known yet."""
+        """Return an attribute's value after the change, or None if it is not known yet."""
         return _value(self.after, name)
 
     def is_unknown(self, name: str) -> bool:
@@ -83,7 +86,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Resource(msgspec.Struct, frozen=True, kw_only=True):
-    """One resource, and what the plan does to it."""
+    """A Terraform resource and its planned change."""
 
     address: str
     type: str
@@ -96,8 +99,7 @@ class Resource(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Action(msgspec.Struct, frozen=True, kw_only=True):
-    """What is done beside all changes of resources, such as stopping a machine (Terraform from 1.14
-    on)."""
+    """A planned Terraform action, such as stopping a machine (Terraform 1.14 and later)."""
 
     address: str
     config_values: Any = None
@@ -106,7 +108,7 @@ class Action(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """A whole plan. `complete` and `applyable` are not told by OpenTofu and old Terraforms."""
+    """A Terraform plan. OpenTofu and older Terraform versions do not report `complete`."""
 
     format_version: str
     resource_changes: tuple[Resource, ...] = ()
@@ -118,11 +120,12 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def changes(self) -> tuple[Resource, ...]:
-        """All resources to which something happens."""
+        """Return the resources that the plan changes."""
         return tuple(r for r in self.resource_changes if not r.change.nothing or r.deposed)
 
     def machines(self) -> dict[str, Declared]:
-        """Return the output `pawl` as it stood before; raises ValueError when it cannot be read."""
+        """Return the machines in the output `pawl` before the apply. Raise `ValueError` if
+        invalid."""
         output = self.output_changes.get(OUTPUT)
         return declared(output.before if output else None)
 
@@ -139,21 +142,21 @@ class TerraformPlan(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read(text: str | bytes) -> TerraformPlan:
-    """Return the plan of `terraform show -json FILE`. Raises ValueError with what is wrong."""
+    """Parse the output of `terraform show -json FILE`. Raise `ValueError` if it is invalid."""
     try:
         plan = msgspec.json.decode(text, type=TerraformPlan)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ValueError(f"Terraform's plan cannot be read: {error}") from error
     if not plan.format_version.startswith("1."):
         raise ValueError(
-            f"the format {plan.format_version!r} of Terraform's plan is not known: use a "
-            "Terraform from 1.1 on, or OpenTofu, whose plans have the format 1.x"
+            f"the Terraform plan format {plan.format_version!r} is not supported: use "
+            "Terraform 1.1 or later, or OpenTofu, which write format 1.x"
         )
     return plan
 
 
 def declared(value: object) -> dict[str, Declared]:
-    """Return the machines of the output `pawl`, by name. Raises ValueError with what is wrong."""
+    """Parse the output `pawl` into machines by name. Raise `ValueError` if it is invalid."""
     try:
         return msgspec.convert(value or {}, dict[str, Declared])
     except msgspec.ValidationError as error:

@@ -22,7 +22,7 @@ from pawl.terraform.plan import ACKNOWLEDGED, OUTPUT, Change, Resource, Terrafor
 from pawl.terraform.resource_types import LINKS, MACHINES
 
 WHICH = "Check the workspace (TF_WORKSPACE) and the backend."
-"""The remedy for a state that belongs to another cluster."""
+"""The suggested fix when the Terraform state belongs to another cluster."""
 
 _VERBS = {
     ("update",): "updated in place",
@@ -115,17 +115,20 @@ def finishes(plan: TerraformPlan, name: str) -> bool:
 
 
 def elsewhere(plan: TerraformPlan, hosts: Iterable[HostConfig]) -> tuple[str, ...]:
-    """Return which machines have another address in Terraform's state than in pawl.yaml: the state
-    is that of another cluster then. A public address is not compared with a private one."""
+    """List the machines whose address in the Terraform state differs from pawl.yaml.
+
+    A mismatch means that the state belongs to another cluster. A public address is not compared
+    with a private one.
+    """
     machines = plan.machines()
     return tuple(
-        f"its state has {h.name} at {there}, and pawl.yaml at {h.address}. {WHICH}"
+        f"the state has {h.name} at {state_address}, but pawl.yaml has it at {h.address}. {WHICH}"
         for h in hosts
-        for there in [machines[h.name].address if h.name in machines else ""]
-        if there != h.address
-        and is_ip(there)
+        for state_address in [machines[h.name].address if h.name in machines else ""]
+        if state_address != h.address
+        and is_ip(state_address)
         and is_ip(h.address)
-        and ip_address(there).is_private == ip_address(h.address).is_private
+        and ip_address(state_address).is_private == ip_address(h.address).is_private
     )
 
 

@@ -1,7 +1,7 @@
-"""The resource types and attributes that the Terraform policy knows.
+"""The resource types and attributes that the Terraform policy recognizes.
 
-The source is each provider's documentation. A type that is missing here is never applied without
-an acknowledgment.
+The source is each provider's documentation. A type that is missing here is never applied without an
+acknowledgment.
 """
 
 from __future__ import annotations

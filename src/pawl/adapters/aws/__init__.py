@@ -1,4 +1,4 @@
-"""AWS: load balancers before API servers, and machines of Auto Scaling groups.
+"""AWS adapters for API server load balancers and Auto Scaling groups.
 
-boto3 comes with the extra `aws` and is imported when AWS is asked for the first time.
+boto3 is installed with the `aws` extra and is imported on the first AWS call.
 """

@@ -1,7 +1,7 @@
-"""One call of the AWS API, and what its refusals mean to pawl.
+"""AWS API client, and the mapping from AWS error codes to pawl exceptions.
 
-Credentials and region come from where every AWS tool finds them: variables, `~/.aws`, the instance
-that pawl runs on. None of them is kept, told or written by pawl.
+Credentials and the region come from the standard AWS sources: environment variables, `~/.aws`, or
+the instance that pawl runs on. pawl never stores or logs them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pawl.adapters.call_log import CHANGE, POLL, logged
 from pawl.model.errors import ConfigError, PawlError, StepFailed, Temporary, Unreachable
 
 CONNECT_SECONDS, READ_SECONDS, ATTEMPTS = 3.0, 10.0, 4
-"""Of one call; botocore repeats it after a refusal that will pass."""
+"""Timeouts and maximum attempts for one API call. botocore retries transient errors."""
 BUSY = frozenset(
     {
         "InternalError",
@@ -43,12 +43,12 @@ NOBODY = frozenset(
         "SignatureDoesNotMatch",
     }
 )
-"""Codes of the common errors of AWS, and of EC2 and Auto Scaling
+"""Error codes from the common AWS errors and from EC2 and Auto Scaling
 (docs.aws.amazon.com/AWSEC2/latest/APIReference/errors-overview.html)."""
 
 
 class AwsRefused(StepFailed):
-    """AWS has refused a call for a reason that does not pass by itself. `code` is its own word."""
+    """AWS rejected a call with a permanent error. `code` is the AWS error code."""
 
     def __init__(self, message: str, code: str) -> None:
         self.code = code
@@ -57,37 +57,44 @@ class AwsRefused(StepFailed):
 
 class Aws(Protocol):
     async def __call__(self, service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
-        """Return the answer to one call, named as boto3 does: ("ec2", "describe_instances").
+        """Call an AWS API operation by its boto3 name, such as ("ec2", "describe_instances").
 
-        Raises what `failure` returns, and `Unreachable` where nobody answers."""
+        Raises:
+            Unreachable: AWS cannot be reached.
+            PawlError: AWS returned an error. `failure` selects the subclass.
+        """
         ...
 
 
 def failure(service: str, operation: str, code: str, message: str, status: int = 400) -> PawlError:
-    """Return what a refusal of AWS means: to wait, to log in, to be allowed, or to stop. `status`
-    is that of HTTP: what begins with 5 is AWS's own trouble, whatever it is called."""
+    """Convert an AWS error response to the matching pawl exception.
+
+    Throttling and any HTTP 5xx `status` become `Temporary`, regardless of the error code. Rejected
+    credentials become `Unreachable`. All other errors become `AwsRefused`.
+    """
     call = f"{service} {operation}"
     if code in BUSY or status >= 500:
-        return Temporary(f"AWS does not take {call} now ({code}).", delay=5.0)
+        return Temporary(f"AWS is temporarily unable to process {call} ({code}).", delay=5.0)
     if code in NOBODY:
         return Unreachable(
-            f"AWS does not accept the credentials for {call} ({code}); renew them, and try "
+            f"AWS rejected the credentials for {call} ({code}); renew them, then test them with "
             "`aws sts get-caller-identity` as the same user"
         )
     if code in DENIED:
         return AwsRefused(
-            f"AWS does not allow {call}: {message} Attach the policies of deploy/aws/iam/ to who "
-            "runs pawl.",
+            f"AWS denied access to {call}: {message} Attach the policies in deploy/aws/iam/ to "
+            "the IAM user or role that runs pawl.",
             code,
         )
-    return AwsRefused(f"AWS refuses {call}: {message} ({code})", code)
+    return AwsRefused(f"AWS rejected {call}: {message} ({code})", code)
 
 
 class Boto:
-    """`Aws` by boto3, in threads. `region`: "" for the one that every AWS tool takes.
+    """Implements `Aws` by calling boto3 in worker threads. An empty `region` uses the default.
 
-    A client keeps the credentials that it began with. So one that AWS does not know any more is
-    made anew, by a session of its own, and finds those that were renewed meanwhile."""
+    A boto3 client keeps the credentials it was created with. When AWS rejects them, the client is
+    recreated in a new session so that it picks up renewed credentials.
+    """
 
     def __init__(self, region: str = "", endpoint: str = "") -> None:
         self._region = region
@@ -96,39 +103,40 @@ class Boto:
         self._making = threading.Lock()
 
     async def __call__(self, service: str, operation: str, /, **arguments: Any) -> dict[str, Any]:
-        def ask() -> dict[str, Any]:
+        def call_api() -> dict[str, Any]:
             from botocore.exceptions import BotoCoreError, ClientError
 
             try:
                 answer = getattr(self._client(service), operation)(**arguments)
             except ClientError as error:
-                told = error.response.get("Error", {})
-                code, message = str(told.get("Code", "")), str(told.get("Message", error))
+                details = error.response.get("Error", {})
+                code, message = str(details.get("Code", "")), str(details.get("Message", error))
                 status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 400)
                 if code in NOBODY:
                     self._clients.pop(service, None)
                 raise failure(service, operation, code, message, status) from error
             except BotoCoreError as error:
                 self._clients.pop(service, None)
-                raise Unreachable(f"AWS cannot be asked for {service} {operation}: {error}") from (
-                    error
-                )
+                raise Unreachable(f"cannot call AWS {service} {operation}: {error}") from error
             return dict(answer)
 
         is_read = operation.startswith(("describe_", "get_", "list_"))
         with logged("aws", f"{service} {operation}", POLL if is_read else CHANGE):
-            return await anyio.to_thread.run_sync(ask, abandon_on_cancel=True)
+            return await anyio.to_thread.run_sync(call_api, abandon_on_cancel=True)
 
     def _client(self, service: str) -> Any:
-        """Return the client of a service; making one takes half a second, and one thread."""
+        """Return the cached client for an AWS service.
+
+        Creating a client takes about half a second and must be done by one thread at a time.
+        """
         with self._making:
             if service not in self._clients:
                 try:
                     import boto3
                     from botocore.config import Config
                 except ImportError as error:
-                    wanted = "boto3 is missing: type pip install '.[aws]' in pawl's checkout"
-                    raise ConfigError("AWS", [wanted]) from error
+                    problem = "boto3 is not installed: run pip install '.[aws]' in pawl's checkout"
+                    raise ConfigError("AWS", [problem]) from error
                 self._clients[service] = boto3.Session().client(
                     service,
                     region_name=self._region or None,

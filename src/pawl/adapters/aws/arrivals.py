@@ -1,4 +1,4 @@
-"""A new instance is let in once its host key is known from AWS, and its sshd shows that key."""
+"""First SSH login to a new EC2 instance, verified against the host key reported by AWS."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from pawl.model.errors import Unreachable
 
 
 class ConsoleKeys:
-    """`Arrivals` for machines that print their host keys; `host_keys: certificate`: theirs are
-    signed by an authority that known_hosts trusts, and nothing need be learnt."""
+    """Implements `Arrivals` by reading SSH host keys from the EC2 console output.
+
+    With `host_keys: certificate`, host keys are signed by a CA that known_hosts already trusts, so
+    the console is not read.
+    """
 
     def __init__(
         self,
@@ -23,7 +26,7 @@ class ConsoleKeys:
         host_keys: Literal["console", "certificate"],
         seconds: float,
     ) -> None:
-        """`seconds`: the deadline of one log-in."""
+        """Set up the verifier. `seconds` is the timeout for one SSH login."""
         self._aws = aws
         self._known = known
         self._connections = connections
@@ -38,20 +41,20 @@ class ConsoleKeys:
             keys = printed(await self._console(instance))
             if not keys:
                 raise Unreachable(
-                    f"the console of {instance} shows no SSH host key yet; cloud-init prints them "
-                    "at the first boot"
+                    f"the console output of {instance} has no SSH host key yet; cloud-init prints "
+                    "the keys during the first boot"
                 )
             self._known.put(address, keys, instance)
         await self._connections().run(name, ["true"], timeout=self._seconds)
 
     async def _console(self, instance: str) -> str:
-        """Return what the machine has printed; one that is not of the Nitro kind shows it later."""
+        """Return the instance's console output, which is delayed on non-Nitro instances."""
         for latest in (True, False):
             try:
-                told = await self._aws(
+                response = await self._aws(
                     "ec2", "get_console_output", InstanceId=instance, Latest=latest
                 )
-                return str(told.get("Output", ""))
+                return str(response.get("Output", ""))
             except AwsRefused as error:
                 if not latest or error.code != "UnsupportedOperation":
                     raise

@@ -1,12 +1,14 @@
-"""The `Balancer` port over AWS load balancers.
+"""Implements the `Balancer` port for AWS load balancers.
 
-AWS knows no epoch of pawl processes, so each order is first put on record on the API server's own
-host, which refuses a process that is behind, and tells the next one what was left drained.
+AWS cannot check pawl's fencing epoch, so each change is first recorded on the API server's host.
+The host rejects a stale pawl process, and its record shows the next process which servers were left
+drained.
 
-A network load balancer goes on sending new connections for 2 to 5 minutes after it calls a target
-`draining` (aws/containers-roadmap#470, kubernetes-sigs/aws-load-balancer-controller#1834, #2366).
-So whether they have ended is asked of the host that gets them, never of AWS. Pods that come by the
-`kubernetes` Service do not end with them: only connections from the balancer's addresses count.
+A Network Load Balancer keeps sending new connections for 2 to 5 minutes after it reports a target
+as `draining` (aws/containers-roadmap#470, kubernetes-sigs/aws-load-balancer-controller#1834,
+#2366). pawl therefore checks for new connections on the host, not through AWS. Only connections
+from the load balancer's addresses are counted, because pods keep connecting through the
+`kubernetes` Service.
 """
 
 from __future__ import annotations
@@ -23,28 +25,35 @@ from pawl.model.facts.cluster import BalancerMember
 from pawl.model.settings.machines import HostConfig
 
 SERVES = 2.0
-"""Seconds for which one answer of AWS serves all who look: a run looks several times a second, and
-the balancer's own checks are 5 s apart at least."""
+"""Seconds to cache target health from AWS. A run polls several times per second, but the load
+balancer's health checks are at least 5 s apart."""
 
 
 class Records(Protocol):
-    """What is asked of an API server's own host."""
+    """Operations that the AWS load balancer adapter performs on an API server's host."""
 
     async def put_on_record(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None
     ) -> None:
-        """Keep there that a server was drained ("drain"), or is in use again ("ready"). In between
-        it "returns", which changes nothing. Raises `Fenced` where the host knows a newer
-        process."""
+        """Record on the host that an API server is drained ("drain") or back in use ("ready").
+
+        The intermediate state "returns" only checks the epoch and leaves the record unchanged.
+
+        Raises:
+            Fenced: The host has seen a newer pawl process.
+        """
         ...
 
     async def connected(self, host: str, port: int) -> frozenset[str]:
-        """Return who is connected to a port there, as ADDRESS:PORT, but the host and pawl."""
+        """List the peers (ADDRESS:PORT) connected to a port, excluding the host itself and pawl."""
         ...
 
 
 class AwsBalancer:
-    """`Balancer`. `hosts` are the current control planes, `port` is their API servers'."""
+    """Implements `Balancer` for an AWS target group or Classic Load Balancer.
+
+    `hosts` returns the current control plane hosts, and `port` is the API server port.
+    """
 
     def __init__(
         self,
@@ -63,28 +72,28 @@ class AwsBalancer:
         self._sources: frozenset[str] | None = None
 
     async def members(self) -> tuple[BalancerMember, ...]:
-        """Every control plane; one that AWS does not name is out (`maint`)."""
+        """List all control plane hosts. A host that is not registered has the state `maint`."""
         async with self._asking:
             hosts = tuple(self._hosts())
             if self._read is not None:
-                at, known, told = self._read
-                if known == hosts and anyio.current_time() - at < SERVES:
-                    return told
+                cached_at, cached_hosts, members = self._read
+                if cached_hosts == hosts and anyio.current_time() - cached_at < SERVES:
+                    return members
             names = await self._targets.named(hosts)
-            stands = await self._targets.standing()
-            told = tuple(
+            statuses = await self._targets.standing()
+            members = tuple(
                 BalancerMember(
                     name=host.name,
                     address=f"{host.address}:{self._port}",
                     host=host.name,
-                    admin=it.admin,
-                    check=it.check,
+                    admin=status.admin,
+                    check=status.check,
                 )
                 for host in hosts
-                for it in [stands.get(names.get(host.name, ""), OUT)]
+                for status in [statuses.get(names.get(host.name, ""), OUT)]
             )
-            self._read = anyio.current_time(), hosts, told
-            return told
+            self._read = anyio.current_time(), hosts, members
+            return members
 
     async def given(self, name: str) -> int | None:
         seen = self._seen.setdefault(name, set())
@@ -110,10 +119,10 @@ class AwsBalancer:
         await self._records.put_on_record(name, epoch, "ready", name)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
-        """Nothing: each control plane is a member, and `enable` registers it."""
+        """Do nothing: every control plane host is already a member, and `enable` registers it."""
 
     async def remove(self, name: str, epoch: int) -> None:
-        """Deregister it, for good. Its host may be gone already, and then AWS has forgotten it."""
+        """Deregister a host permanently. If its instance is gone, AWS has already removed it."""
         host = next((h for h in self._hosts() if h.name == name), None)
         target = (await self._targets.named([host])).get(name) if host else None
         if target is not None:
@@ -125,7 +134,7 @@ class AwsBalancer:
         found = (await self._targets.named(hosts)).get(name)
         if found is None:
             raise StepFailed(
-                f"AWS knows no instance with the address of {name} in the load balancer's VPC: "
-                "compare `hosts` in pawl.yaml with the instances"
+                f"no EC2 instance in the load balancer's VPC has the address of {name}: "
+                "check `hosts` in pawl.yaml against your instances"
             )
         return found

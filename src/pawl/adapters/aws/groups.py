@@ -1,9 +1,9 @@
-"""An Auto Scaling group: its machines, and what pawl writes on it while it replaces them.
+"""Read an Auto Scaling group and manage the tags that pawl sets while it replaces instances.
 
-What a new machine is made from stands in tags of the group, which its machines are born with: their
-first boot asks EC2 for them. So one launch template makes every version, and
-nothing needs the right to start instances. pawl's own notes are tags too, because they must be
-found by whoever goes on after a crash.
+The configuration of a new instance is stored in group tags that propagate at launch, and the
+instance reads them from EC2 during its first boot. One launch template therefore works for every
+version, and pawl needs no permission to launch instances. pawl also stores its own progress in
+tags, so that another process can resume after a crash.
 """
 
 from __future__ import annotations
@@ -22,41 +22,43 @@ from pawl.ports.machines import Checksums
 
 NAME, VERSION, EPOCH = "pawl:name", "pawl:kubernetes", "pawl:epoch"
 FLAGS = "pawl:flags:"
-"""What a machine is born with: its name, the release, the epoch of the pawl process, and after
-`FLAGS` the component whose extra flags the tag holds."""
+"""Tags that an instance gets at launch: its name, the Kubernetes version, the fencing epoch, and
+the extra flags of each component (`FLAGS` followed by the component name)."""
 REPLACES = "pawl:replaces"
 """The tag that records which instance pawl created this one to replace."""
 SHA256 = "pawl:sha256:"
 """The prefix of the tags `pawl:sha256:VERSION:COMPONENT:FILE`, which the first boot verifies its
 downloads against. The version is in the key because a group has two releases during an upgrade."""
 WANTS, HOLDS = "pawl:wants", "pawl:holds"
-"""Notes of pawl on the group alone: the size that it is to have with the new machine, and the
-processes that pawl has suspended."""
+"""Group-only tags that record the target size including the new instance, and the Auto Scaling
+processes that pawl suspended."""
 SCALES = ("AlarmNotification", "ScheduledActions")
-"""Processes by which a group follows its load and its calendar."""
+"""Auto Scaling processes that resize a group based on load or on a schedule."""
 INTERFERE = ("AZRebalance", "InstanceRefresh", *SCALES)
-"""Processes that end machines by themselves, undrained, or make some, while pawl replaces them."""
+"""Auto Scaling processes that could launch instances, or terminate them without a drain, while pawl
+replaces instances."""
 REGISTERS = "AddToLoadBalancer"
-"""The process that gives a new machine to the group's load balancers, ready or not."""
+"""The Auto Scaling process that registers a new instance with the group's load balancers, even if
+the instance is not ready."""
 JUDGES = "HealthCheck"
-"""The process that has a machine ended. Where a load balancer's checks count for the group, that is
-also one which pawl has taken out of the balancer, or not put in yet."""
+"""The Auto Scaling process that marks instances unhealthy. With ELB health checks, this includes
+instances that pawl has deregistered or not registered yet."""
 SPARE = {JUDGES, "ReplaceUnhealthy"}
-"""While one of them is suspended, a group ends no machine for its health."""
+"""While either of these processes is suspended, a group does not terminate unhealthy instances."""
 REFRESHED = ("Successful", "Failed", "Cancelled", "RollbackFailed", "RollbackSuccessful")
-"""States of an instance refresh that is over."""
+"""States of an instance refresh that has ended."""
 GOES = ("Terminat", "Detach", "Warmed")
-"""How the lifecycle states begin of machines that are the group's no longer, or not yet."""
+"""Lifecycle state prefixes of instances that are leaving the group or are in its warm pool."""
 
 
 _A_NAME = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
 _A_VERSION = re.compile(r"\d{1,4}\.\d{1,4}\.\d{1,4}")
 AT_ONCE = 200
-"""Values that EC2 takes in one filter."""
+"""Maximum number of values that EC2 accepts in one filter."""
 
 
 class Instance(msgspec.Struct, frozen=True, kw_only=True):
-    """A machine of a group. `lifecycle` is what the group says, `state` what EC2 says."""
+    """An instance in an Auto Scaling group. `lifecycle` is from the group, `state` from EC2."""
 
     id: str
     lifecycle: str
@@ -66,19 +68,19 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """Its name; a machine that the group has made by itself bears its instance's id."""
-        told = self.tags.get(NAME, "")
-        return told if _A_NAME.fullmatch(told) else self.id
+        """Return the name from the instance's tag, or the instance ID if pawl did not name it."""
+        tag = self.tags.get(NAME, "")
+        return tag if _A_NAME.fullmatch(tag) else self.id
 
     @property
     def version(self) -> str:
-        """The release that it was born with, "" where no tag tells one."""
-        told = self.tags.get(VERSION, "")
-        return told if _A_VERSION.fullmatch(told) else ""
+        """Return the Kubernetes version that the instance was launched with, or "" if untagged."""
+        tag = self.tags.get(VERSION, "")
+        return tag if _A_VERSION.fullmatch(tag) else ""
 
 
 class Group(msgspec.Struct, frozen=True, kw_only=True):
-    """A group as it is now. `template` is the version of its launch template."""
+    """The current state of an Auto Scaling group. `template` is its launch template version."""
 
     name: str
     desired: int
@@ -86,71 +88,82 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
     template: str
     suspended: tuple[str, ...]
     balancers: frozenset[str]
-    """Those that new machines are registered with: ARNs of target groups, names of classic ones."""
+    """Target group ARNs and Classic Load Balancer names that new instances are registered with."""
     checked: str
-    """Whose checks count for its machines: "EC2", or "ELB"."""
+    """The group's health check type: "EC2" or "ELB"."""
     tags: dict[str, str]
     instances: tuple[Instance, ...]
 
     @property
     def holds(self) -> tuple[str, ...]:
-        """Processes that pawl has suspended."""
-        may = (*INTERFERE, REGISTERS, JUDGES)
-        return tuple(p for p in self.tags.get(HOLDS, "").split() if p in may)
+        """Return the Auto Scaling processes that pawl suspended."""
+        allowed = (*INTERFERE, REGISTERS, JUDGES)
+        return tuple(p for p in self.tags.get(HOLDS, "").split() if p in allowed)
 
     def goes_on(self, *, over: bool) -> tuple[str, ...]:
-        """Return the processes that go on when a run stops: all that pawl has suspended once it is
-        `over`, else those that scale. They wait for a machine that is ordered, since they would
-        change the size by which whoever goes on knows that."""
+        """Return the suspended Auto Scaling processes to resume when a run stops.
+
+        If the run has ended (`over`), these are all processes that pawl suspended. If it is only
+        paused, these are the scaling processes, unless a new instance is pending: scaling would
+        change the group size, which a resumed run uses to detect the pending instance.
+        """
         if over:
             return self.holds
         return () if NAME in self.tags else tuple(p for p in self.holds if p in SCALES)
 
     def interfering(self, balancer: str) -> tuple[str, ...]:
-        """Return the processes that must rest while pawl replaces machines. `balancer` is the one
-        that pawl registers API servers with; where the group has others too, AWS goes on
-        registering, for nobody else would do it there."""
-        judges = (JUDGES,) if "ELB" in self.checked else ()
-        registers = (REGISTERS,) if self.balancers == {balancer} else ()
-        return (*INTERFERE, *judges, *registers)
+        """Return the Auto Scaling processes to suspend while pawl replaces instances.
+
+        `balancer` is the load balancer that pawl registers API servers with. If the group also uses
+        other load balancers, automatic registration stays on, because pawl does not manage those.
+        """
+        health_checks = (JUDGES,) if "ELB" in self.checked else ()
+        registration = (REGISTERS,) if self.balancers == {balancer} else ()
+        return (*INTERFERE, *health_checks, *registration)
 
     def named(self, name: str) -> Instance | None:
-        """Return the machine of that name. Raises `StepFailed` where two have it."""
+        """Return the instance with this name, if any. Raise `StepFailed` if the name is
+        ambiguous."""
         found = [i for i in self.instances if i.name == name]
         if len(found) > 1:
             raise StepFailed(
-                f"{len(found)} machines of the group {self.name} are named {name}: "
-                f"{', '.join(i.id for i in found)}. End the one that is not in use, with "
+                f"{len(found)} instances in the group {self.name} are named {name}: "
+                f"{', '.join(i.id for i in found)}. Terminate the unused instance with "
                 f"`{ending('INSTANCE')}`, then: pawl resume."
             )
         return found[0] if found else None
 
     def makes(self, runs: Mapping[str, str]) -> str:
-        """Return the release that the group's tag must name, for machines that the group makes by
-        itself; "" where it names that already, or there is no such tag.
+        """Return the new value of the group's version tag, or "" if it is current or absent.
 
-        It is the oldest release that runs in the group. `runs` has it by machine; where it has none
-        of them, what they were made with counts, which an upgrade in place does not change."""
-        told = self.tags.get(VERSION, "")
-        seen = [runs[i.name] for i in self.instances if i.name in runs]
-        known = seen or [i.version for i in self.instances if i.version]
-        oldest = min(known, key=Version.parse, default=told)
-        return oldest if told and oldest != told else ""
+        The tag applies to instances that the group launches on its own, so it must name the oldest
+        version that runs in the group. `runs` maps machine names to running versions. If `runs`
+        covers no instance, the launch versions are used, although an in-place upgrade does not
+        update them.
+        """
+        tagged = self.tags.get(VERSION, "")
+        running = [runs[i.name] for i in self.instances if i.name in runs]
+        known = running or [i.version for i in self.instances if i.version]
+        oldest = min(known, key=Version.parse, default=tagged)
+        return oldest if tagged and oldest != tagged else ""
 
     def usual(self) -> dict[str, str]:
-        """Return the tags for machines that the group makes by itself, in place of one that has
-        failed: what the oldest release in it has, which all others still go with.
+        """Return the tags for instances that the group launches on its own to replace failed ones.
 
-        Flags count only while all machines have that release. One that is to be replaced may have
-        lost those that it was born with: the emulated version ends with the upgrade that set it.
+        The tags come from the instance with the oldest version, which is compatible with all
+        others. Flag tags are included only while all instances have that version. An instance that
+        is due for replacement may no longer use its launch flags, because the emulated version ends
+        with the upgrade that set it.
         """
         known = [i for i in self.instances if i.version]
         if not known:
             return {}
         oldest = min(known, key=lambda i: Version.parse(i.version))
-        alike = all(i.version == oldest.version for i in known)
+        same_version = all(i.version == oldest.version for i in known)
         return {
-            k: v for k, v in oldest.tags.items() if k == VERSION or (alike and k.startswith(FLAGS))
+            k: v
+            for k, v in oldest.tags.items()
+            if k == VERSION or (same_version and k.startswith(FLAGS))
         }
 
 
@@ -164,8 +177,10 @@ def checksum_tags(version: str, checksums: Checksums) -> dict[str, str]:
 
 
 def ending(instance: str) -> str:
-    """Return the command that ends a machine, and makes its group smaller: else AWS would make
-    another in its place, which pawl has not ordered."""
+    """Return the AWS CLI command that terminates an instance and shrinks its group.
+
+    Without the decrement, AWS would launch a replacement that pawl did not request.
+    """
     return (
         f"aws autoscaling terminate-instance-in-auto-scaling-group --instance-id {instance} "
         "--should-decrement-desired-capacity"
@@ -173,12 +188,14 @@ def ending(instance: str) -> str:
 
 
 async def read(aws: Aws, name: str) -> Group:
-    """Return the group with its machines. Raises `StepFailed` where AWS knows none of that name."""
-    told = await aws("autoscaling", "describe_auto_scaling_groups", AutoScalingGroupNames=[name])
-    if not told.get("AutoScalingGroups"):
-        raise StepFailed(f"AWS has no Auto Scaling group {name}: correct aws.groups")
-    group = told["AutoScalingGroups"][0]
-    here = {
+    """Fetch an Auto Scaling group and its instances. Raise `StepFailed` if it does not exist."""
+    response = await aws(
+        "autoscaling", "describe_auto_scaling_groups", AutoScalingGroupNames=[name]
+    )
+    if not response.get("AutoScalingGroups"):
+        raise StepFailed(f"the Auto Scaling group {name} does not exist: fix aws.groups")
+    group = response["AutoScalingGroups"][0]
+    lifecycles = {
         str(i["InstanceId"]): str(i["LifecycleState"])
         for i in group.get("Instances", ())
         if not str(i["LifecycleState"]).startswith(GOES)
@@ -192,43 +209,42 @@ async def read(aws: Aws, name: str) -> Group:
         balancers=_balancers(group),
         checked=str(group.get("HealthCheckType", "")),
         tags=_tags(group),
-        instances=await _instances(aws, here),
+        instances=await _instances(aws, lifecycles),
     )
 
 
 async def refreshed(aws: Aws, name: str) -> str:
-    """Return the instance refresh that replaces the group's machines now, with the command that
-    cancels it; "" where none is under way."""
-    told = await aws("autoscaling", "describe_instance_refreshes", AutoScalingGroupName=name)
-    if all(r["Status"] in REFRESHED for r in told.get("InstanceRefreshes", ())):
+    """Describe the group's active instance refresh and how to cancel it; "" if there is none."""
+    response = await aws("autoscaling", "describe_instance_refreshes", AutoScalingGroupName=name)
+    if all(r["Status"] in REFRESHED for r in response.get("InstanceRefreshes", ())):
         return ""
     cancel = f"aws autoscaling cancel-instance-refresh --auto-scaling-group-name {quote(name)}"
     return f"an instance refresh of the group {name} (to cancel it: {cancel})"
 
 
 async def _instances(aws: Aws, lifecycles: Mapping[str, str]) -> tuple[Instance, ...]:
-    """Return what EC2 says of a group's machines, but those that it does not know yet.
+    """Fetch the EC2 details of a group's instances, skipping those that EC2 does not list yet.
 
-    The group hears of a new machine first. They are asked for by a filter, since an unknown id
-    would refuse them all.
+    A new instance appears in the group before it appears in EC2. The request uses a filter because
+    one unknown instance ID would make the whole request fail.
     """
     found: list[Mapping[str, Any]] = []
-    wanted: Sequence[str] = sorted(lifecycles)
-    while wanted:
-        filters = [{"Name": "instance-id", "Values": [*wanted[:AT_ONCE]]}]
-        told = await aws("ec2", "describe_instances", Filters=filters)
-        found += [i for r in told.get("Reservations", ()) for i in r["Instances"]]
-        wanted = wanted[AT_ONCE:]
+    remaining: Sequence[str] = sorted(lifecycles)
+    while remaining:
+        filters = [{"Name": "instance-id", "Values": [*remaining[:AT_ONCE]]}]
+        response = await aws("ec2", "describe_instances", Filters=filters)
+        found += [i for r in response.get("Reservations", ()) for i in r["Instances"]]
+        remaining = remaining[AT_ONCE:]
     return tuple(
         Instance(
-            id=str(each["InstanceId"]),
-            lifecycle=lifecycles[str(each["InstanceId"])],
-            state=str(each["State"]["Name"]),
-            address=str(each.get("PrivateIpAddress", "")),
-            tags=_tags(each),
+            id=str(instance["InstanceId"]),
+            lifecycle=lifecycles[str(instance["InstanceId"])],
+            state=str(instance["State"]["Name"]),
+            address=str(instance.get("PrivateIpAddress", "")),
+            tags=_tags(instance),
         )
-        for each in sorted(found, key=lambda i: str(i["InstanceId"]))
-        if each["State"]["Name"] not in ("shutting-down", "terminated")
+        for instance in sorted(found, key=lambda i: str(i["InstanceId"]))
+        if instance["State"]["Name"] not in ("shutting-down", "terminated")
     )
 
 
@@ -243,23 +259,23 @@ def _balancers(group: Mapping[str, Any]) -> frozenset[str]:
 
 
 def _template(group: Mapping[str, Any]) -> str:
-    """Return the version of the launch template; "" for a group that has none."""
+    """Return the group's launch template version, or "" if it has no launch template."""
     mixed = group.get("MixedInstancesPolicy", {}).get("LaunchTemplate", {})
     template = group.get("LaunchTemplate") or mixed.get("LaunchTemplateSpecification") or {}
     return str(template.get("Version", ""))
 
 
 async def write(aws: Aws, group: str, tags: Mapping[str, str], *, born: bool) -> None:
-    """Write tags on the group; `born`: new machines get them too."""
+    """Set tags on the group. With `born`, they also propagate to new instances."""
     if tags:
         await aws("autoscaling", "create_or_update_tags", Tags=_of(group, tags, born=born))
 
 
 async def wipe(aws: Aws, group: Group, *keys: str) -> None:
-    """Take these tags off the group, as far as it has them."""
-    there = {k: group.tags[k] for k in keys if k in group.tags}
-    if there:
-        await aws("autoscaling", "delete_tags", Tags=_of(group.name, there, born=False))
+    """Delete these tags from the group, skipping any that are not set."""
+    present = {k: group.tags[k] for k in keys if k in group.tags}
+    if present:
+        await aws("autoscaling", "delete_tags", Tags=_of(group.name, present, born=False))
 
 
 def _of(group: str, tags: Mapping[str, str], *, born: bool) -> list[dict[str, Any]]:

@@ -1,8 +1,8 @@
-"""The SSH host key of a machine that AWS has just made, known before anybody logs in to it.
+"""Obtain the SSH host keys of a new EC2 instance before the first login.
 
-cloud-init prints a machine's public host keys to its console when they are made, and AWS hands the
-console to whoever may ask for it: a way beside the network that the key is to protect. Without it
-the first one to answer at the address would be taken for the machine.
+cloud-init prints the public host keys to the console when it generates them, and authorized callers
+can read the console through the AWS API. This channel is independent of the network that the keys
+protect. Without it, pawl would have to trust the first server that responds at the address.
 """
 
 from __future__ import annotations
@@ -21,29 +21,30 @@ _KEY = re.compile(
 
 
 def printed(console: str) -> tuple[str, ...]:
-    """Return the public host keys that a console shows, as TYPE KEY; those of the last boot that
-    has printed any."""
+    """Extract the public host keys ("TYPE KEY") from the latest key block in console output."""
     blocks = _PRINTED.findall(console)
     return tuple(dict.fromkeys(" ".join(k) for k in _KEY.findall(blocks[-1]))) if blocks else ()
 
 
 class KnownHosts:
-    """The file `ssh.known_hosts`. `port` is sshd's on all hosts."""
+    """The known_hosts file set in `ssh.known_hosts`. `port` is the SSH port of all hosts."""
 
     def __init__(self, file: Path, port: int) -> None:
-        self._file = file.resolve()  # many have it as a link into a directory of their settings
+        self._file = file.resolve()  # often a symlink into a dotfiles directory
         self._port = port
 
     def knows(self, address: str, machine: str) -> bool:
-        """Return whether `put` has written a key of this machine at exactly this address."""
+        """Return whether `put` has stored a key for this machine at exactly this address."""
         lines = (line for line in self._lines() if self._is_of(address, line))
         return any(line.endswith(f" {machine}") for line in lines)
 
     def put(self, address: str, keys: tuple[str, ...], machine: str) -> None:
-        """Write the keys of a machine at an address in place of those that it had: a cloud gives
-        the address of a machine that is gone to another one. The comment says whose they are."""
+        """Store a machine's host keys, replacing any earlier keys for the same address.
+
+        Clouds reuse the addresses of terminated machines. Each line's comment names the machine.
+        """
         new = [f"{self._pattern(address)} {key} {machine}" for key in keys]
-        with alone(self._file):  # clusters of a fleet may have one file together
+        with alone(self._file):  # the clusters of a fleet may share one file
             kept = [line for line in self._lines() if not self._is_of(address, line)]
             text = "".join(f"{line}\n" for line in [*kept, *new])
             mode = self._file.stat().st_mode & 0o777 if self._file.exists() else 0o644

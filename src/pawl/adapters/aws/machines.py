@@ -1,15 +1,15 @@
-"""Auto Scaling groups as pawl's provider of machines (ports/machines.py).
+"""Implements the machine provider port (ports/machines.py) with Auto Scaling groups.
 
-    the group grows by one -> the new machine is verified -> pawl drains an old one -> it is ended,
-                                                             and the group shrinks by one
+To replace a machine, pawl grows the group by one, verifies the new instance, drains an old
+instance, and terminates it, which shrinks the group again.
 
-For machines without an identity: API servers and workers. An etcd member keeps its disk and
-address, which a group cannot give to a new machine; Terraform can.
+This works for stateless machines: API servers and workers. An etcd member must keep its disk and
+address, which Terraform can provide but an Auto Scaling group cannot.
 
-While machines are replaced, nothing else may end or make any, or send connections to a new API
-server that pawl has not checked. So the group's own balancing between zones, its instance refresh,
-its scaling and its registering with the load balancer are suspended, and given back when the run is
-over, by whoever ends it. A run that stops for a while lets the group scale meanwhile.
+During a replacement, nothing else may launch or terminate instances, or send traffic to a new API
+server that pawl has not verified. pawl therefore suspends the group's zone rebalancing, instance
+refresh, scaling and load balancer registration. The process that ends the run resumes them. Scaling
+is also resumed while a run is paused.
 """
 
 from __future__ import annotations
@@ -32,27 +32,35 @@ from pawl.model.settings.layout import OF_ROLE
 from pawl.ports.machines import Checksums, Image
 
 LOOK_EVERY = 5.0
-"""Seconds between two looks at a machine that takes a minute to boot."""
+"""Seconds between polls of a new instance, which takes about a minute to boot."""
 SHOWS = 30
-"""Seconds in which AWS must show what was changed."""
+"""Maximum seconds to wait for a change to become visible in the AWS API."""
 
 
 class Arrivals(Protocol):
-    """Who lets a new machine in."""
+    """Establishes trusted SSH access to a new machine."""
 
     def knows(self, instance: str, address: str) -> bool:
-        """Return whether the host key of this machine, which is at the address now, is known."""
+        """Return whether the host key of the instance at this address is already trusted."""
         ...
 
     async def greet(self, instance: str, name: str, address: str) -> None:
-        """Learn the host key on another way than the network, and log in with it. Raises
-        `Unreachable` for as long as that does not work."""
+        """Obtain the instance's host key out of band, then log in over SSH to verify the key.
+
+        Raises:
+            Unreachable: The key is not available yet, or the login failed.
+        """
         ...
 
 
 class AwsMachines:
-    """`Machines`. `seconds`: how long a new machine may take until its sshd answers. `balancer`:
-    the target group or classic load balancer that pawl registers API servers with, "" for none."""
+    """Implements `Machines` with Auto Scaling groups.
+
+    Args:
+        seconds: How long to wait for a new instance to accept SSH connections.
+        balancer: The target group or Classic Load Balancer that pawl registers API servers with, or
+            "" if there is none.
+    """
 
     def __init__(
         self,
@@ -68,14 +76,14 @@ class AwsMachines:
         self._seconds = seconds
         self._balancer = balancer
         self._growing: Mapping[str, asyncio.Lock] = defaultdict(asyncio.Lock)
-        """A group grows by one machine at a time: which one is new would be a guess otherwise."""
+        """One lock per group. Adding one instance at a time makes the new instance identifiable."""
 
     async def list(self) -> tuple[Machine, ...]:
         found: list[Machine] = []
         for config in self._config:
             group = await groups.read(self._aws, config.name)
-            by = await groups.refreshed(self._aws, config.name)
-            found += [replace(self._fact(config, i), replaced_by=by) for i in group.instances]
+            refresh = await groups.refreshed(self._aws, config.name)
+            found += [replace(self._fact(config, i), replaced_by=refresh) for i in group.instances]
         return tuple(found)
 
     async def add(self, name: str, role: str, pool: str, image: Image) -> Machine:
@@ -85,21 +93,21 @@ class AwsMachines:
             group = await groups.read(self._aws, config.name)
             if group.named(name) is None:
                 await self._grow(group, name, image)
-            made = await self._in_service(config.name, name, deadline)
+            instance = await self._in_service(config.name, name, deadline)
             await self._settle(config.name)
-        _verify(made, name, image)
-        await self._answers(made, deadline)
-        return self._fact(config, made)
+        _verify(instance, name, image)
+        await self._answers(instance, deadline)
+        return self._fact(config, instance)
 
     async def may_replace(self, name: str, image: Image) -> None:
-        await self.replace(name, image)  # which refuses
+        await self.replace(name, image)  # always raises Refused
 
     async def replace(self, name: str, image: Image) -> Machine:
         raise Refused(
             [
-                f"an Auto Scaling group cannot make {name} anew with the disk and address that it "
-                "has. For machines that keep them, as etcd members do, set `machines.provider: "
-                "terraform`; or upgrade in place"
+                f"an Auto Scaling group cannot recreate {name} with the same disk and address. "
+                "For machines that must keep both, such as etcd members, set `machines.provider: "
+                "terraform`, or upgrade in place"
             ]
         )
 
@@ -113,29 +121,32 @@ class AwsMachines:
             deadline = anyio.current_time() + self._seconds
             while (await groups.read(self._aws, config.name)).named(name) is not None:
                 if anyio.current_time() >= deadline:
-                    raise Temporary(f"AWS has not begun to end {name} ({found.id}).", LOOK_EVERY)
+                    raise Temporary(
+                        f"AWS has not started to terminate {name} ({found.id}).", LOOK_EVERY
+                    )
                 await anyio.sleep(LOOK_EVERY)
             await self._settle(config.name)
 
     async def held(self, runs: Mapping[str, str], *, over: bool = True) -> tuple[str, ...]:
-        told: list[str] = []
+        messages: list[str] = []
         for config in self._config:
             group = await groups.read(self._aws, config.name)
-            if on := group.goes_on(over=over):
-                told.append(f"The group {group.name} goes on with {', '.join(on)}.")
+            if processes := group.goes_on(over=over):
+                messages.append(f"The group {group.name} resumes {', '.join(processes)}.")
             if not over:
                 continue
-            if by := await groups.refreshed(self._aws, config.name):
-                told.append(f"Machines are ended undrained by {by}.")
+            if refresh := await groups.refreshed(self._aws, config.name):
+                messages.append(f"Machines are being terminated without a drain by {refresh}.")
             if release := group.makes(runs):
-                told.append(f"The group {group.name} makes machines with {release} now.")
-            there = group.named(group.tags.get(groups.NAME, ""))
-            if group.tags.get(groups.WANTS) == str(group.desired) and there is None:
-                told.append(
-                    f"The group {group.name} is to have {group.desired} machines, one more than "
-                    "before, and AWS has not made it yet: set its desired capacity back."
+                messages.append(f"The group {group.name} now launches machines with {release}.")
+            pending = group.named(group.tags.get(groups.NAME, ""))
+            if group.tags.get(groups.WANTS) == str(group.desired) and pending is None:
+                messages.append(
+                    f"The desired capacity of the group {group.name} was raised by one to "
+                    f"{group.desired}, but AWS has not launched the instance yet: restore the "
+                    "previous capacity."
                 )
-        return tuple(told)
+        return tuple(messages)
 
     async def give_back(
         self,
@@ -148,21 +159,23 @@ class AwsMachines:
             group = await groups.read(self._aws, config.name)
             if over:
                 await self._set_release(group, runs, checksums or {})
-            if not (on := group.goes_on(over=over)):
+            if not (processes := group.goes_on(over=over)):
                 continue
             await self._aws(
                 "autoscaling",
                 "resume_processes",
                 AutoScalingGroupName=group.name,
-                ScalingProcesses=[*on],
+                ScalingProcesses=[*processes],
             )
             if over:
                 flags = [k for k in group.tags if k.startswith(groups.FLAGS)]
-                notes = (groups.NAME, groups.REPLACES, groups.WANTS, groups.HOLDS)
-                await groups.wipe(self._aws, group, *notes, *flags)
+                progress_tags = (groups.NAME, groups.REPLACES, groups.WANTS, groups.HOLDS)
+                await groups.wipe(self._aws, group, *progress_tags, *flags)
             else:
-                rest = " ".join(p for p in group.holds if p not in on)
-                await groups.write(self._aws, group.name, {groups.HOLDS: rest}, born=False)
+                still_suspended = " ".join(p for p in group.holds if p not in processes)
+                await groups.write(
+                    self._aws, group.name, {groups.HOLDS: still_suspended}, born=False
+                )
             for _ in range(SHOWS):
                 if not (await groups.read(self._aws, config.name)).goes_on(over=over):
                     break
@@ -185,37 +198,40 @@ class AwsMachines:
         await groups.write(self._aws, group.name, tags, born=True)
         await groups.wipe(self._aws, group, *stale)
 
-    # -- one machine more ------------------------------------------------------------------------
+    # -- scaling up ------------------------------------------------------------------------------
 
     def _group_for(self, role: str, pool: str) -> AwsGroupConfig:
         for config in self._config:
             if (config.role, config.pool) == (role, pool):
                 return config
-        raise Refused([f"no group in aws.groups has the role {role} and the pool {pool}; name it"])
+        raise Refused([f"no group in aws.groups has the role {role} and the pool {pool}; add one"])
 
     async def _grow(self, group: Group, name: str, image: Image) -> None:
-        """Order one machine more. The size is noted before it is ordered, as a number: whoever
-        repeats this after a crash orders the same size, and no second machine."""
+        """Increase the group's desired capacity by one.
+
+        The absolute target size is stored in a tag first, so a retry after a crash requests the
+        same size and does not launch a second instance.
+        """
         if group.template.startswith("$"):
             raise Refused(
                 [
-                    f"the group {group.name} makes machines from {group.template} of its launch "
-                    "template, so nobody knows from what the next one is made: name a version by "
-                    "its number"
+                    f"the group {group.name} uses version {group.template} of its launch template, "
+                    "which can change before the next launch: pin the launch template to a "
+                    "version number"
                 ]
             )
         await self._hold(group)
-        wants = group.desired + 1
+        target_size = group.desired + 1
         if group.tags.get(groups.NAME) == name and group.tags.get(groups.WANTS, "").isdecimal():
-            wants = int(group.tags[groups.WANTS])
-        if wants > group.most:
+            target_size = int(group.tags[groups.WANTS])
+        if target_size > group.most:
             raise Refused(
                 [
-                    f"the group {group.name} may have {group.most} machines and needs one more "
-                    "while one is replaced: raise its max_size by one"
+                    f"the group {group.name} is limited to {group.most} instances and needs one "
+                    "more during a replacement: raise its max_size by one"
                 ]
             )
-        born = {
+        launch_tags = {
             groups.NAME: name,
             groups.VERSION: image.versions["kubernetes"],
             groups.EPOCH: str(image.epoch),
@@ -223,38 +239,40 @@ class AwsMachines:
             **{f"{groups.FLAGS}{c}": " ".join(flags) for c, flags in image.flags.items()},
             **groups.checksum_tags(image.versions["kubernetes"], image.checksums),
         }
-        await groups.write(self._aws, group.name, {groups.WANTS: str(wants)}, born=False)
-        await groups.write(self._aws, group.name, born, born=True)
-        if group.desired < wants:
+        await groups.write(self._aws, group.name, {groups.WANTS: str(target_size)}, born=False)
+        await groups.write(self._aws, group.name, launch_tags, born=True)
+        if group.desired < target_size:
             await self._aws(
                 "autoscaling",
                 "set_desired_capacity",
                 AutoScalingGroupName=group.name,
-                DesiredCapacity=wants,
+                DesiredCapacity=target_size,
                 HonorCooldown=False,
             )
 
     async def _in_service(self, group: str, name: str, deadline: float) -> Instance:
-        """Wait until the group has the machine in service, past all hooks that hold it."""
+        """Wait until the instance is running and InService, with all lifecycle hooks completed."""
         while True:
             found = (await groups.read(self._aws, group)).named(name)
             if found and found.lifecycle == "InService" and found.state == "running":
                 return found
             if anyio.current_time() >= deadline:
-                stands = f"is {found.lifecycle}" if found else "was not made"
+                status = f"is still {found.lifecycle}" if found else "has not been launched"
                 raise StepFailed(
-                    f"{name} {stands} {self._seconds:.0f} s after the group {group} was to grow. "
+                    f"{name} {status} {self._seconds:.0f} s after the group {group} was scaled up. "
                     f"{await self._last_activity(group)}Then: pawl resume."
                 )
             await anyio.sleep(LOOK_EVERY)
 
     async def _last_activity(self, group: str) -> str:
-        """Return what AWS says of the group's last attempt, as a sentence; "" for nothing."""
+        """Return the status of the group's latest scaling activity as a sentence, or ""."""
         arguments = {"AutoScalingGroupName": group, "MaxRecords": 1}
-        told = await self._aws("autoscaling", "describe_scaling_activities", **arguments)
-        for each in told.get("Activities", ()):
-            if said := str(each.get("StatusMessage") or each.get("Description") or "").strip():
-                return f"AWS says: {said.rstrip('.')}. "
+        response = await self._aws("autoscaling", "describe_scaling_activities", **arguments)
+        for activity in response.get("Activities", ()):
+            if status := str(
+                activity.get("StatusMessage") or activity.get("Description") or ""
+            ).strip():
+                return f"AWS reports: {status.rstrip('.')}. "
         return ""
 
     async def _answers(self, made: Instance, deadline: float) -> None:
@@ -264,11 +282,11 @@ class AwsMachines:
             except Unreachable as error:
                 if anyio.current_time() >= deadline:
                     raise StepFailed(
-                        f"{made.name} ({made.id}) runs, and nobody can log in to it: {error}"
+                        f"{made.name} ({made.id}) is running, but SSH login fails: {error}"
                     ) from error
             await anyio.sleep(LOOK_EVERY)
 
-    # -- one machine less ------------------------------------------------------------------------
+    # -- scaling down ----------------------------------------------------------------------------
 
     async def _end(self, group: Group, instance: Instance) -> None:
         try:
@@ -281,43 +299,49 @@ class AwsMachines:
         except AwsRefused as error:
             if error.code == "ValidationError" and "min size" in str(error).lower():
                 raise StepFailed(
-                    f"the group {group.name} is at its smallest size, so {instance.name} cannot go "
-                    "without another in its place: lower its min_size by one, then: pawl resume."
+                    f"the group {group.name} is at its minimum size, so {instance.name} cannot be "
+                    "removed without a replacement: lower its min_size by one, then: pawl resume."
                 ) from error
             if (await groups.read(self._aws, group.name)).named(instance.name) is not None:
                 raise
 
-    # -- what nobody else may do meanwhile -------------------------------------------------------
+    # -- suspending Auto Scaling processes -------------------------------------------------------
 
     async def _hold(self, group: Group) -> None:
-        """Suspend what must rest meanwhile. Noted first: a note too much is taken back, and a
-        suspended process without one would stay so for good. What somebody else has suspended is
-        not pawl's to give back."""
-        rest = group.interfering(self._balancer)
-        new = [p for p in rest if p not in (*group.suspended, *group.holds)]
+        """Suspend the Auto Scaling processes that would interfere with a replacement.
+
+        The processes are recorded in a tag first. A stale tag is cleaned up later, whereas an
+        unrecorded process would stay suspended forever. Processes that someone else suspended are
+        not recorded, so pawl never resumes them.
+        """
+        interfering = group.interfering(self._balancer)
+        new = [p for p in interfering if p not in (*group.suspended, *group.holds)]
         if new:
-            holds = " ".join([*group.holds, *new])
-            await groups.write(self._aws, group.name, {groups.HOLDS: holds}, born=False)
-        if wanted := [p for p in (*group.holds, *new) if p not in group.suspended]:
+            recorded = " ".join([*group.holds, *new])
+            await groups.write(self._aws, group.name, {groups.HOLDS: recorded}, born=False)
+        if to_suspend := [p for p in (*group.holds, *new) if p not in group.suspended]:
             await self._aws(
                 "autoscaling",
                 "suspend_processes",
                 AutoScalingGroupName=group.name,
-                ScalingProcesses=wanted,
+                ScalingProcesses=to_suspend,
             )
 
     async def _settle(self, name: str) -> None:
-        """Let the group make by itself what its oldest machines are, and none with a name."""
+        """Reset the group's launch tags to match its oldest instance, and remove the name tag."""
         group = await groups.read(self._aws, name)
-        usual = {k: v for k, v in group.usual().items() if group.tags.get(k) != v}
-        await groups.write(self._aws, name, usual, born=True)
+        defaults = {k: v for k, v in group.usual().items() if group.tags.get(k) != v}
+        await groups.write(self._aws, name, defaults, born=True)
         flags = [k for k in group.tags if k.startswith(groups.FLAGS) and k not in group.usual()]
         await groups.wipe(self._aws, group, groups.NAME, groups.REPLACES, groups.WANTS, *flags)
 
     def _fact(self, config: AwsGroupConfig, instance: Instance) -> Machine:
-        """One that pawl has ordered runs for pawl only once it can log in there."""
-        ordered = groups.NAME in instance.tags
-        serves = instance.lifecycle == "InService" and instance.state == "running"
+        """Convert an instance to a `Machine`.
+
+        An instance that pawl launched counts as running only after its SSH host key is trusted.
+        """
+        launched_by_pawl = groups.NAME in instance.tags
+        in_service = instance.lifecycle == "InService" and instance.state == "running"
         return Machine(
             name=instance.name,
             address=instance.address,
@@ -325,7 +349,8 @@ class AwsMachines:
             pool=config.pool,
             identity=instance.id,
             replaces=instance.tags.get(groups.REPLACES, ""),
-            running=serves and (not ordered or self._arrivals.knows(instance.id, instance.address)),
+            running=in_service
+            and (not launched_by_pawl or self._arrivals.knows(instance.id, instance.address)),
             versions=dict.fromkeys(OF_ROLE[config.role], instance.version)
             if instance.version
             else {},
@@ -333,20 +358,20 @@ class AwsMachines:
 
 
 def _verify(made: Instance, name: str, image: Image) -> None:
-    """Raise `StepFailed` unless the machine was born with what was ordered."""
-    wanted = {
+    """Raise `StepFailed` unless the instance was launched with the requested tags."""
+    expected = {
         groups.NAME: name,
         groups.VERSION: image.versions["kubernetes"],
         **{f"{groups.FLAGS}{c}": " ".join(flags) for c, flags in image.flags.items()},
         **groups.checksum_tags(image.versions["kubernetes"], image.checksums),
     }
-    other = [
+    mismatches = [
         f"{k} is {made.tags.get(k) or 'not set'}"
-        for k, v in wanted.items()
+        for k, v in expected.items()
         if made.tags.get(k) != v
     ]
-    if other:
+    if mismatches:
         raise StepFailed(
-            f"{name} was not born as ordered ({', '.join(other)}): end it with "
+            f"{name} was launched with the wrong tags ({', '.join(mismatches)}): terminate it with "
             f"`{ending(made.id)}`, then: pawl resume."
         )

@@ -1,1 +1,1 @@
-"""Who makes machines, behind ports/machines.py."""
+"""Machine providers that implement ports/machines.py."""

@@ -1,9 +1,9 @@
-"""The user's own `terraform` or `tofu`, called with a list of words: no shell, a small environment.
+"""Run the user's `terraform` or `tofu` binary without a shell and with a minimal environment.
 
-Readings (`output`, `plan`, `show`) end with pawl. An apply does not: what replaces a machine must
-not stop half way because a terminal was closed or pawl was killed. It runs in a session of its own
-and writes to a file that it holds locked for as long as it lives, so that whoever comes next can
-tell that it still runs, and wait. Nothing of this depends on a process id, or on a clean end.
+Read-only commands (`output`, `plan`, `show`) stop when pawl exits. An apply keeps running, because
+a machine replacement must not be interrupted when a terminal closes or pawl is killed. The apply
+runs in its own session and holds a lock on its log file until it exits, so the next pawl process
+can detect it and wait. This depends on neither a process ID nor a clean exit.
 """
 
 from __future__ import annotations
@@ -38,24 +38,25 @@ GIVEN = (
     "SSH_AUTH_SOCK", "GIT_SSH*", "GIT_CONFIG_*",
     "AWS_*", "AZURE_*", "ARM_*", "GOOGLE_*", "CLOUDSDK_*", "OS_*", "HCLOUD_*", "DIGITALOCEAN_*",
 )  # fmt: skip
-"""What Terraform reads, its state's backend, git where it fetches modules, and the large clouds'
-providers. TF_CLI_ARGS is not among them: it could turn a plan for one machine into another."""
+"""Environment variables passed to Terraform, for its own use and for state backends, git module
+sources and the major cloud providers. TF_CLI_ARGS is excluded because it could change the scope of
+a single-machine plan."""
 ALWAYS = {"TF_IN_AUTOMATION": "1", "TF_INPUT": "0", "CHECKPOINT_DISABLE": "1", "LC_ALL": "C.UTF-8"}
 LOCK_SECONDS = 900
-"""How long Terraform waits while somebody else holds its state: as long as a machine takes."""
+"""Seconds that Terraform waits for the state lock, about the time to replace one machine."""
 GRACE = 10.0
-"""Seconds for an interrupted reading to let the state's lock go."""
+"""Seconds that an interrupted read-only command gets to release the state lock."""
 SAVED = "pawl-plan-"
-"""How the names of saved plans begin, and of nothing else: `state` may name a directory in which
-others keep their Terraform module."""
+"""File name prefix that identifies pawl's saved plans. The `state` directory may also contain other
+files, such as a Terraform module."""
 TOLD = 900
-"""Letters of its error that are told."""
+"""Maximum number of characters of a Terraform error to include in a message."""
 
 _STEERS = re.compile(r"\x1b\[[0-9;]*m|[│╷╵]")
 
 
 class Terraform:
-    """One root module. `kept` is a directory of pawl's own, for the saved plan and the log."""
+    """Runs Terraform in one root module. `kept` is pawl's directory for the saved plan and log."""
 
     def __init__(
         self,
@@ -75,55 +76,66 @@ class Terraform:
         self.name = Path(config.command[0]).name
         self._kept, self._grace = kept, grace
         self._saved: tuple[int, Path] | None = None
-        """The plan that was made last, and the open file by which it is locked."""
+        """The locked file descriptor and the path of the latest saved plan."""
 
     async def output(self, name: str) -> Any:
-        """Return an output of the state; None where there is none of that name."""
+        """Return the value of a Terraform output, or None if the state has no such output."""
         found = json.loads(await self._read("output", "-json"))
         return found.get(name, {}).get("value")
 
     async def prepare(self) -> None:
-        """Fetch what the module needs, as its lock file says. Repeated, it does nothing.
+        """Run `terraform init` to install providers and modules. This is idempotent.
 
-        Where that was written on another kind of machine, Terraform would add to it, and the folder
-        would no longer be what was merged."""
-        kept = ("-lockfile=readonly",) if (self.directory / ".terraform.lock.hcl").exists() else ()
-        await self._read("init", "-input=false", "-no-color", *kept)
+        An existing lock file is used read-only. If it was written on another platform, Terraform
+        would otherwise update it, and the directory would differ from the merged commit.
+        """
+        lockfile_flags = (
+            ("-lockfile=readonly",) if (self.directory / ".terraform.lock.hcl").exists() else ()
+        )
+        await self._read("init", "-input=false", "-no-color", *lockfile_flags)
 
     def modules(self) -> tuple[Path, ...]:
-        """Return the folders outside of the module's own from which it takes others, as `prepare`
-        has found them; none of those that Terraform has fetched by a version."""
-        top = self.directory.resolve()
-        data = top / self._environment.get("TF_DATA_DIR", ".terraform")
+        """Return the directories of local modules outside the root module, as found by `prepare`.
+
+        Versioned modules that Terraform downloaded are not included.
+        """
+        root = self.directory.resolve()
+        data = root / self._environment.get("TF_DATA_DIR", ".terraform")
         try:
             found = json.loads((data / "modules" / "modules.json").read_text())
         except FileNotFoundError:
             return ()
-        places = {(top / m["Dir"]).resolve() for m in found["Modules"]}
-        own = (top, data.resolve())
-        return tuple(sorted(p for p in places if not any(p.is_relative_to(o) for o in own)))
+        directories = {(root / m["Dir"]).resolve() for m in found["Modules"]}
+        excluded = (root, data.resolve())
+        return tuple(
+            sorted(p for p in directories if not any(p.is_relative_to(o) for o in excluded))
+        )
 
     async def plan(
         self, *words: str, image: Mapping[str, Mapping[str, str]] | None = None
     ) -> TerraformPlan:
-        """Plan and keep the plan for `apply`; `image`: what single machines are made from. Waits
-        while somebody else applies."""
+        """Run `terraform plan`, waiting for the state lock, and save the plan for `apply`.
+
+        Args:
+            words: Extra command-line arguments.
+            image: The value of the `image` variable, keyed by machine name.
+        """
         self._kept.mkdir(parents=True, exist_ok=True, mode=0o700)
-        given = () if image is None else (f"-var={IMAGE}={json.dumps(image)}",)
+        image_flags = () if image is None else (f"-var={IMAGE}={json.dumps(image)}",)
         self.discard()
         file = self._new_file()
         await self._read(
             "plan", "-input=false", "-no-color", f"-lock-timeout={LOCK_SECONDS}s",
-            f"-out={file}", *self._files, *given, *words,
+            f"-out={file}", *self._files, *image_flags, *words,
         )  # fmt: skip
-        file.chmod(0o600)  # it holds the state, with its secrets
+        file.chmod(0o600)  # a plan file contains the state, including secrets
         try:
             return read(await self._read("show", "-json", str(file)))
         except ValueError as error:
             raise StepFailed(str(error)) from error
 
     def discard(self) -> None:
-        """Throw the plan away that was made last: it holds the state, with its secrets."""
+        """Delete the saved plan, because it contains the state, including secrets."""
         if self._saved is not None:
             handle, file = self._saved
             file.unlink(missing_ok=True)
@@ -131,27 +143,31 @@ class Terraform:
             self._saved = None
 
     def _new_file(self) -> Path:
-        """Return a file for one plan that no other pawl writes to: `pawl terraform check` beside a
-        run would have its own plan applied. It is locked while this process lives; those that are
-        not were left by one that was killed, and are deleted."""
-        for left in self._kept.glob(f"{SAVED}*"):
-            with contextlib.suppress(FileNotFoundError, BlockingIOError), left.open("rb") as file:
+        """Create and lock a unique plan file, and delete plan files left by killed processes.
+
+        With a shared file, a run could apply the plan of a concurrent `pawl terraform check`. The
+        lock is held for the life of this process, so an unlocked plan file is stale.
+        """
+        for stale in self._kept.glob(f"{SAVED}*"):
+            with contextlib.suppress(FileNotFoundError, BlockingIOError), stale.open("rb") as file:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                left.unlink()
+                stale.unlink()
         handle, name = tempfile.mkstemp(dir=self._kept, prefix=SAVED)
         fcntl.flock(handle, fcntl.LOCK_EX)
         self._saved = handle, Path(name)
         return self._plan
 
     async def apply(self, machine: str = "") -> None:
-        """Apply exactly the plan that was made last. Once begun, it goes on to its end whatever
-        becomes of this process; `making` tells the `machine` meanwhile."""
+        """Apply the saved plan. Once started, the apply continues even if this process exits.
+
+        Until the apply has succeeded, `making` returns the name passed as `machine`.
+        """
         with await self._own() as log:
             log.truncate(0)
-            if machine:  # else the mark of one that was cut off stays
+            if machine:  # otherwise keep the marker of an interrupted apply
                 self._machine.write_text(machine)
             process, started = self._begin(log), time.monotonic()
-            saved, self._saved = self._saved, None  # Terraform's own now, also if pawl ends first
+            saved, self._saved = self._saved, None  # Terraform needs the file even if pawl exits
         code = await anyio.to_thread.run_sync(process.wait, abandon_on_cancel=True)
         log_exit([*self._words, "apply"], code, started)
         self._saved = saved
@@ -170,18 +186,17 @@ class Terraform:
         )  # fmt: skip
 
     def making(self) -> str | None:
-        """Return the machine of an apply whose good end no pawl has seen yet: it runs still, or was
-        cut off, or has failed. None where there is none."""
+        """Return the machine whose apply is still running, was interrupted or failed, if any."""
         return self._machine.read_text() if self._machine.exists() else None
 
     async def settled(self) -> None:
-        """Wait until no apply of pawl's runs any more, also none of a pawl that is gone."""
+        """Wait until no apply is running, including one started by an earlier pawl process."""
         (await self._own()).close()
 
     @property
     def _plan(self) -> Path:
         if self._saved is None:
-            raise StepFailed("there is no plan of Terraform to apply: it was thrown away")
+            raise StepFailed("there is no Terraform plan to apply: the saved plan was discarded")
         return self._saved[1]
 
     @property
@@ -197,8 +212,10 @@ class Terraform:
         return open(os.open(self._log, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600), "a+")
 
     async def _own(self) -> IO[str]:
-        """Return the log, locked. The lock belongs to the open file, so it lasts until the last
-        process that was given it has ended."""
+        """Open the apply log and wait for an exclusive lock on it.
+
+        The lock belongs to the open file, so it lasts until every process that inherited it exits.
+        """
         log = self._open()
         while True:
             try:
@@ -208,7 +225,7 @@ class Terraform:
                 await anyio.sleep(0.1)
 
     async def _read(self, *words: str) -> str:
-        """Return what a command says that changes nothing."""
+        """Run a Terraform command that does not change infrastructure and return its stdout."""
         started = time.monotonic()
         try:
             process = await anyio.open_process(
@@ -217,30 +234,30 @@ class Terraform:
             )  # fmt: skip
         except OSError as error:
             raise Unreachable(
-                f"{self._words[0]} cannot be started ({error.strerror}): install it, or name it "
+                f"cannot start {self._words[0]} ({error.strerror}): install it, or set its path "
                 "in machines.terraform.command"
             ) from error
-        said: dict[str, bytes] = {}
+        streams: dict[str, bytes] = {}
 
         async def drain(name: str, stream: Any) -> None:
-            said[name] = b"".join([chunk async for chunk in stream])
+            streams[name] = b"".join([chunk async for chunk in stream])
 
         try:
             async with anyio.create_task_group() as group:
                 group.start_soon(drain, "out", process.stdout)
                 group.start_soon(drain, "error", process.stderr)
             await process.wait()
-        except BaseException:  # on SIGINT it lets the state's lock go
+        except BaseException:  # Terraform releases the state lock on SIGINT
             await end_group(process, signal.SIGINT, self._grace)
             raise
         finally:
             log_exit([*self._words, *words], process.returncode, started)
         if process.returncode:
-            text = said["error"] or said["out"]
+            text = streams["error"] or streams["out"]
             raise StepFailed(self._complaint(words[0], text.decode(errors="replace")))
-        return said["out"].decode(errors="replace")
+        return streams["out"].decode(errors="replace")
 
     def _complaint(self, verb: str, text: str) -> str:
         plain = " ".join(_STEERS.sub("", text).split())
-        _, found, told = plain.partition("Error: ")
-        return f"{self.name} {verb}: {PASSWORD.sub('…', told if found else plain)[:TOLD]}"
+        _, found, detail = plain.partition("Error: ")
+        return f"{self.name} {verb}: {PASSWORD.sub('…', detail if found else plain)[:TOLD]}"

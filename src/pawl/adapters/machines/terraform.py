@@ -1,9 +1,9 @@
-"""Machines that are declared in Terraform: any cloud that it knows.
+"""Implements the machine provider port with Terraform, for any cloud that Terraform supports.
 
-The module names them in its output `pawl` and ignores changes of what they are made from, so that a
-plain apply touches none (docs/terraform.md). `replace` plans with -replace and this one machine's
-image, asks `terraform.policy` about the plan, and applies exactly that plan. pawl orders the roll;
-Terraform never does.
+The module lists its machines in the output `pawl` and ignores changes to their images, so a plain
+apply replaces none of them (docs/terraform.md). `replace` creates a plan with -replace and one
+machine's new image, checks the plan with `terraform.policy`, and applies exactly that plan. pawl,
+not Terraform, controls the order of the rolling upgrade.
 """
 
 from __future__ import annotations
@@ -20,80 +20,90 @@ from pawl.terraform.policy import finishes, problems
 
 
 class TerraformMachines:
-    """The port over one root module."""
+    """Implements `Machines` for one Terraform root module."""
 
     def __init__(self, terraform: Terraform) -> None:
         self._terraform = terraform
         self._known: dict[str, Declared] = {}
 
     async def list(self) -> tuple[Machine, ...]:
-        """Return all machines of the output. Asked on each tick, and each answer is a process of
-        Terraform: so it is kept until the next apply. One that is being made is not running."""
-        making = self._terraform.making()
+        """Return all machines in the Terraform output. A pending machine is listed as not running.
+
+        The output is cached until the next apply, because this method is called on every tick and
+        each read starts a Terraform process.
+        """
+        pending = self._terraform.making()
         known = await self._declared()
-        return tuple(_fact(n, m, running=n != making) for n, m in sorted(known.items()))
+        return tuple(_fact(n, m, running=n != pending) for n, m in sorted(known.items()))
 
     async def may_replace(self, name: str, image: Image) -> None:
-        """Plan it: whoever holds Terraform's state is waited for here, and not while the machine is
-        out of service. What an earlier apply has begun is for `replace` to finish."""
+        """Plan the replacement and check it against the policy, without applying it.
+
+        This waits for the Terraform state lock before the machine is taken out of service. If an
+        earlier apply is unfinished, the check is skipped and `replace` completes that apply.
+        """
         if self._terraform.making() is None:
             before = await self._machine(name)
-            given = {name: _variable(image)}
-            plan = await self._terraform.plan(f"-replace={before.resource}", image=given)
+            images = {name: _variable(image)}
+            plan = await self._terraform.plan(f"-replace={before.resource}", image=images)
             self._terraform.discard()
             _allow(plan, name, image)
 
     async def replace(self, name: str, image: Image) -> Machine:
-        """Make the machine anew. One that an earlier pawl's apply has made meanwhile is returned as
-        it is, and what a cut-off apply has left half done is finished."""
+        """Recreate a machine from a new image.
+
+        If an apply from an earlier pawl process already recreated the machine, it is returned
+        unchanged. An interrupted apply is completed.
+        """
         if image.flags:
             raise Refused(
-                [f"{name} cannot be made with flags of its own: Terraform's configuration has them"]
+                [f"cannot create {name} with custom flags: the Terraform configuration sets them"]
             )
         before = await self._machine(name)
-        given = {name: _variable(image)}
+        images = {name: _variable(image)}
         await self._terraform.settled()
-        plan = await self._terraform.plan(f"-replace={before.resource}", image=given)
+        plan = await self._terraform.plan(f"-replace={before.resource}", image=images)
         if self._terraform.making() == name or _read(plan.machines).get(name, before) != before:
-            if made := await self._finished(name, image, given):
-                return _fact(name, made)
-            plan = await self._terraform.plan(f"-replace={before.resource}", image=given)
+            if machine := await self._finished(name, image, images):
+                return _fact(name, machine)
+            plan = await self._terraform.plan(f"-replace={before.resource}", image=images)
         try:
             _allow(plan, name, image)
         except StepFailed:
             self._terraform.discard()
             raise
-        made = await self._apply(name)
-        if (made.address, made.disk) != (before.address, before.disk):
+        machine = await self._apply(name)
+        if (machine.address, machine.disk) != (before.address, before.disk):
             raise Unclassifiable(
-                f"{name} came back with address {made.address} and disk {made.disk or '-'}, not "
-                f"{before.address} and {before.disk or '-'}: look at Terraform's state."
+                f"{name} was recreated with address {machine.address} and disk "
+                f"{machine.disk or '-'}, not {before.address} and {before.disk or '-'}: "
+                "check the Terraform state."
             )
-        if not image.versions.items() <= made.versions.items():
+        if not image.versions.items() <= machine.versions.items():
             raise StepFailed(
-                f"Terraform made {name} with {_told(made.versions)} and not with "
-                f"{_told(image.versions)}: its configuration must take them from the variable "
-                "`image`, as docs/terraform.md shows."
+                f"Terraform created {name} with {_told(machine.versions)} instead of "
+                f"{_told(image.versions)}: the configuration must read the versions from the "
+                "variable `image`, as shown in docs/terraform.md."
             )
-        return _fact(name, made)
+        return _fact(name, machine)
 
     async def add(self, name: str, role: str, pool: str, image: Image) -> Machine:
-        """Refuse: machines are declared in git."""
+        """Raise `Refused`: new machines must be declared in the Terraform configuration."""
         raise Refused(
             [
-                f"{name} is not made by pawl: add it to Terraform's configuration (role {role}, "
-                f"pool {pool}), apply that, then plan again. Or upgrade in place: --strategy "
+                f"pawl cannot create {name}: add it to the Terraform configuration (role {role}, "
+                f"pool {pool}), apply it, then plan again. Or upgrade in place: --strategy "
                 f"{'nodes' if role == 'worker' else role}=in-place"
             ]
         )
 
     async def remove(self, name: str) -> None:
-        """Refuse, unless it is gone already."""
+        """Raise `Refused` if the machine is still declared in Terraform."""
         if name in await self._declared():
             raise Refused(
                 [
-                    f"{name} is not removed by pawl: take it out of Terraform's configuration and "
-                    "apply that"
+                    f"pawl cannot remove {name}: delete it from the Terraform configuration and "
+                    "apply the change"
                 ]
             )
 
@@ -112,33 +122,35 @@ class TerraformMachines:
     async def _finished(
         self, name: str, image: Image, given: dict[str, dict[str, str]]
     ) -> Declared | None:
-        """Bring an apply to its end whose end nobody saw; None where it had not made the machine
-        from this image."""
+        """Complete an interrupted apply and return the machine.
+
+        Returns None if that apply did not create the machine from this image.
+        """
         if not finishes(await self._terraform.plan(image=given), name):
             return None
-        made = await self._apply(name)
-        return made if image.versions.items() <= made.versions.items() else None
+        machine = await self._apply(name)
+        return machine if image.versions.items() <= machine.versions.items() else None
 
     async def _machine(self, name: str) -> Declared:
         known = await self._declared()
         if name not in known:
             raise Refused(
                 [
-                    f"the output `{OUTPUT}` of Terraform has no machine {name}, only "
-                    f"{', '.join(sorted(known)) or 'none'}; see `pawl terraform check`"
+                    f"the Terraform output `{OUTPUT}` has no machine {name} (it lists "
+                    f"{', '.join(sorted(known)) or 'none'}); see `pawl terraform check`"
                 ]
             )
         return known[name]
 
     async def _declared(self) -> dict[str, Declared]:
-        """Return the output `pawl`, as it was after the last apply."""
+        """Return the machines in the Terraform output `pawl`, cached since the last apply."""
         if not self._known:
             value = await self._terraform.output(OUTPUT)
             self._known = _read(lambda: declared(value))
         return self._known
 
     async def _apply(self, name: str) -> Declared:
-        """Apply the saved plan, and return the machine as it is now."""
+        """Apply the saved plan and return the updated machine."""
         try:
             await self._terraform.apply(name)
         finally:
@@ -156,10 +168,10 @@ def _variable(image: Image) -> dict[str, str]:
 
 def _allow(plan: TerraformPlan, name: str, image: Image) -> None:
     """Raise `StepFailed` unless the policy allows the plan that replaces this machine."""
-    if refused := problems(plan, name, image.versions):
+    if violations := problems(plan, name, image.versions):
         raise StepFailed(
             f"Terraform's plan to replace {name} is not allowed, so nothing was applied: "
-            f"{'; '.join(refused)}. Run `pawl terraform check` after you fix the module."
+            f"{'; '.join(violations)}. Run `pawl terraform check` after you fix the module."
         )
 
 

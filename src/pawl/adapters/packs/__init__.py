@@ -1,1 +1,1 @@
-"""Verification packs: files, and the commands that they name."""
+"""Load verification pack files and run their commands."""

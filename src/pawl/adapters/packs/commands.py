@@ -1,4 +1,4 @@
-"""Runs a check's command: no shell, its own process group, ended as a whole at its timeout."""
+"""Run a verification check's command without a shell, in its own process group."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from pawl.adapters.process_groups import end_group
 from pawl.measure.pack import Ended
 
 LAST = 1 << 16
-"""Bytes of output that are judged: what k6 sums up at its end is some thousand long, and what it
-has logged stands before."""
+"""Number of trailing output bytes to evaluate. This covers the k6 summary, which is a few thousand
+bytes, and the log lines before it."""
 GRACE = 5.0
 """Seconds between SIGTERM and SIGKILL."""
 
@@ -30,14 +30,18 @@ async def run(
     timeout: float,
     grace: float = GRACE,
 ) -> Ended:
-    """Never raises for what the command does; what cannot be started is told as trouble."""
-    began = time.monotonic()
-    program = command[0]
-    if "/" in program and not program.startswith("/"):
-        program = str(directory / program)
+    """Run a command and return its exit code and output.
+
+    After `timeout` seconds, the whole process group is terminated. A timeout or a failure to start
+    is reported in the result instead of being raised.
+    """
+    started = time.monotonic()
+    executable = command[0]
+    if "/" in executable and not executable.startswith("/"):
+        executable = str(directory / executable)
     try:
         process = await anyio.open_process(
-            [program, *command[1:]],
+            [executable, *command[1:]],
             cwd=directory,
             env={**os.environ, **env},
             stdin=subprocess.DEVNULL,
@@ -46,25 +50,25 @@ async def run(
             start_new_session=True,
         )
     except OSError as error:
-        log_exit(command[:1], None, began)
-        return Ended(code=None, seconds=0.0, trouble=f"{command[0]} cannot be started: {error}")
-    kept = bytearray()
+        log_exit(command[:1], None, started)
+        return Ended(code=None, seconds=0.0, trouble=f"cannot start {command[0]}: {error}")
+    output = bytearray()
 
     async def drain() -> None:
         assert process.stdout is not None
         with contextlib.suppress(anyio.ClosedResourceError, anyio.EndOfStream):
             async for chunk in process.stdout:
-                kept.extend(chunk)
-                del kept[:-LAST]
+                output.extend(chunk)
+                del output[:-LAST]
 
-    trouble = ""
+    problem = ""
     try:
         async with anyio.create_task_group() as group:
             group.start_soon(drain)
             with anyio.move_on_after(timeout) as scope:
                 await process.wait()
             if scope.cancelled_caught:
-                trouble = f"it did not end within {timeout:g} s"
+                problem = f"the command timed out after {timeout:g} s"
                 await end_group(process, signal.SIGTERM, grace)
             group.cancel_scope.deadline = anyio.current_time() + grace
     finally:
@@ -72,10 +76,10 @@ async def run(
             await end_group(process, signal.SIGTERM, grace)
         with anyio.CancelScope(shield=True):
             await process.aclose()
-        log_exit(command[:1], process.returncode, began)  # its arguments may be secrets
+        log_exit(command[:1], process.returncode, started)  # the arguments may contain secrets
     return Ended(
-        code=None if trouble else process.returncode,
-        seconds=time.monotonic() - began,
-        output=kept.decode(errors="replace").strip(),
-        trouble=trouble,
+        code=None if problem else process.returncode,
+        seconds=time.monotonic() - started,
+        output=output.decode(errors="replace").strip(),
+        trouble=problem,
     )

@@ -1,4 +1,4 @@
-"""A pack from its YAML file, with all its mistakes at once."""
+"""Load and validate a verification pack from a YAML file."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pawl.model.errors import ConfigError
 
 
 def load_pack(path: Path) -> Pack:
-    """Return the pack in a file; raise ConfigError with one sentence for each mistake."""
+    """Load a verification pack. Raise `ConfigError` listing every problem in the file."""
     data = read(path)
     found = structure.problems_of(data, Pack)
     if not found:

@@ -1,4 +1,4 @@
-"""Prometheus-compatible servers and Alertmanager, over HTTP."""
+"""HTTP clients for Prometheus-compatible servers and Alertmanager."""
 
 from pawl.adapters.prometheus.alertmanager import AlertmanagerSilences
 from pawl.adapters.prometheus.server import PrometheusMetrics

@@ -1,6 +1,7 @@
-"""`pawl.ports.silences.Silences` over Alertmanager's API v2.
+"""Implements `pawl.ports.silences.Silences` with the Alertmanager API v2.
 
-Alertmanager keeps an id when only the end of a living silence moves, and makes a new one otherwise.
+Alertmanager keeps a silence's ID if only the end time of an active silence changes. Any other
+update creates a new ID.
 """
 
 from __future__ import annotations
@@ -78,17 +79,19 @@ class AlertmanagerSilences:
         response = await self._http.request(
             "POST", "/api/v2/silences", body=msgspec.json.encode(body)
         )
-        if response.status_code == 404 and wanted.id:  # it was removed meanwhile: make it anew
+        if response.status_code == 404 and wanted.id:  # the silence was deleted; recreate it
             return await self.hold(msgspec.structs.replace(wanted, id=""))
-        made = self._decoded(response, _Made)
-        return msgspec.structs.replace(wanted, id=made.id)
+        created = self._decoded(response, _Made)
+        return msgspec.structs.replace(wanted, id=created.id)
 
     def _decoded(self, response: httpx2.Response, into: Any) -> Any:
-        where = f"{self._http.who} at {self._http.url}"
+        server = f"{self._http.who} at {self._http.url}"
         if response.status_code != 200:
-            said = " ".join(response.text.split())[:200]
-            raise Unreachable(f"{where} refuses (HTTP {response.status_code}): {said}")
+            body = " ".join(response.text.split())[:200]
+            raise Unreachable(
+                f"{server} rejected the request (HTTP {response.status_code}): {body}"
+            )
         try:
             return msgspec.json.decode(response.content, type=into)
         except msgspec.DecodeError as error:
-            raise Unreachable(f"{where} answered what pawl cannot read: {error}") from error
+            raise Unreachable(f"{server} returned an invalid response: {error}") from error

@@ -1,8 +1,7 @@
-"""One HTTP client for both: TLS against the given CA, a token or password that is read anew for
-each request.
+"""HTTP client shared by the Prometheus and Alertmanager adapters, with TLS and authentication.
 
-It is read from its file each time because tokens are rotated under a running process. It is never
-sent over plain HTTP except to this machine itself.
+The token or password is read from its file for every request, because it can be rotated while pawl
+runs. It is never sent over plain HTTP, except to a loopback address.
 """
 
 from __future__ import annotations
@@ -25,16 +24,21 @@ from pawl.model.errors import ConfigError, Unreachable
 from pawl.model.settings.metrics import MetricsConfig
 
 CLOCK_OFF = 15.0
-"""Seconds by which the server's clock may differ from ours: the usual scrape interval, so that what
-was measured before a change is never taken for what came after it."""
+"""Maximum difference between the server's clock and the local clock, in seconds. This is the usual
+scrape interval, so samples from before a change are not mistaken for samples after it."""
 MOST = 256 << 20
-"""Bytes of an answer, unpacked. The largest is that of a gate over all pods: an hour at a step of
-15 s is 241 points of 35 bytes for each, so 30,000 pods fit."""
+"""Maximum size of a decompressed response. The largest response is a query over all pods: one hour
+at a 15 s step is 241 points of 35 bytes per pod, so this fits 30,000 pods."""
 
 
 class Http:
-    """Requests below one base URL. `who` names the server in sentences ("Prometheus"); `config`
-    says how to log in, and how long to wait."""
+    """Sends HTTP requests to one monitoring server.
+
+    Args:
+        who: The server's name in error messages, such as "Prometheus".
+        url: The base URL.
+        config: Authentication, TLS and timeout settings.
+    """
 
     def __init__(
         self, who: str, url: str, config: MetricsConfig, clock: Callable[[], float] = time.time
@@ -48,7 +52,7 @@ class Http:
         if self._secret and parts.scheme != "https" and not is_loopback(parts.hostname or ""):
             raise ConfigError(
                 "pawl.yaml",
-                [f"metrics: {url} is not https, so what {self._secret} holds is not sent to it"],
+                [f"metrics: {url} is not https, so pawl will not send the secret {self._secret}"],
             )
         verify: ssl.SSLContext | bool = True
         if parts.scheme == "https":
@@ -70,7 +74,11 @@ class Http:
         form: dict[str, str] | None = None,
         body: bytes | None = None,
     ) -> httpx2.Response:
-        """Return the answer whatever its status; raise `Unreachable` if there is none."""
+        """Send a request and return the response, regardless of its HTTP status.
+
+        Raises:
+            Unreachable: The request failed or timed out, or the server's clock is skewed.
+        """
         headers = {}
         if self._secret:
             headers["Authorization"] = self._login()
@@ -78,9 +86,9 @@ class Http:
             headers["X-Scope-OrgID"] = self._config.tenant
         if body is not None:
             headers["Content-Type"] = "application/json"
-        asked = self._clock()
+        sent_at = self._clock()
         try:
-            with anyio.fail_after(self._config.timeout):  # the client's own is for each piece
+            with anyio.fail_after(self._config.timeout):  # the client's timeout is per chunk
                 response = await whole(
                     self._client,
                     method,
@@ -93,20 +101,21 @@ class Http:
                 )
         except (TimeoutError, httpx2.TimeoutException) as error:
             raise Unreachable(
-                f"{self.who} at {self.url} did not answer within {self._config.timeout:g} s"
+                f"{self.who} at {self.url} did not respond within {self._config.timeout:g} s"
             ) from error
         except (httpx2.HTTPError, OSError) as error:  # ssl.SSLError is an OSError
-            said = f"{self.who} at {self.url} cannot be reached: {cause(error)}"
-            raise Unreachable(said) from error
-        if off := _off(response.headers.get("Date", ""), asked, self._clock()):
+            message = f"{self.who} at {self.url} cannot be reached: {cause(error)}"
+            raise Unreachable(message) from error
+        if skew := _off(response.headers.get("Date", ""), sent_at, self._clock()):
             raise Unreachable(
-                f"the clock of {self.who} at {self.url} is {off:+.0f} s off this machine's, so its "
-                "times cannot be put beside the run's: set up time synchronisation on both"
+                f"the clock of {self.who} at {self.url} differs from the local clock by "
+                f"{skew:+.0f} s, so its samples cannot be aligned with the run: set up time "
+                "synchronization on both hosts"
             )
         return response
 
     def _login(self) -> str:
-        """Return how this process proves who it is: by name and password, or by a token."""
+        """Build the Authorization header: basic auth if a user is set, otherwise a bearer token."""
         user = self._config.user
         try:
             secret = Path(self._secret).read_text(encoding="utf-8" if user else "ascii").strip()
@@ -123,12 +132,15 @@ class Http:
 
 
 def _off(date: str, asked: float, answered: float) -> float:
-    """Seconds that the server's clock is ahead of ours, by the Date of an answer (RFC 9110, 6.6.1);
-    0 within `CLOCK_OFF`, or where it tells none."""
+    """Return how many seconds the server's clock is ahead of the local clock.
+
+    The server's time comes from the Date header (RFC 9110, 6.6.1). Returns 0 if the skew is within
+    `CLOCK_OFF` or the header is missing.
+    """
     try:
-        told = parsedate_to_datetime(date).timestamp()
+        server_time = parsedate_to_datetime(date).timestamp()
     except ValueError:
         return 0.0
-    if asked - CLOCK_OFF <= told <= answered + CLOCK_OFF:
+    if asked - CLOCK_OFF <= server_time <= answered + CLOCK_OFF:
         return 0.0
-    return told - answered
+    return server_time - answered

@@ -1,5 +1,8 @@
-"""Alerting rules out of files: Prometheus rule files, and the PrometheusRule objects in which
-kubernetes-mixin is often kept. Recording rules are the server's business and are passed over."""
+"""Load alerting rules from Prometheus rule files and PrometheusRule manifests.
+
+kubernetes-mixin is often deployed as PrometheusRule objects. Recording rules are ignored, because
+the server evaluates them.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,11 @@ _SECONDS = {"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800, "y
 
 
 def load_rules(paths: Sequence[str], expected: Collection[str] = ()) -> tuple[Rule, ...]:
-    """All alerting rules but the `expected` ones. Raises ConfigError with every mistake."""
+    """Load all alerting rules from the files, except those named in `expected`.
+
+    Raises:
+        ConfigError: Lists every unreadable file and invalid rule.
+    """
     rules: list[Rule] = []
     problems: list[str] = []
     for path in paths:
@@ -27,16 +34,16 @@ def load_rules(paths: Sequence[str], expected: Collection[str] = ()) -> tuple[Ru
             problems.append(f"{path}: cannot be read: {error.strerror}")
             continue
         except Unparsable as error:
-            problems.append(f"{path}:{error.line}: is not YAML: {error}")
+            problems.append(f"{path}:{error.line}: invalid YAML: {error}")
             continue
         groups = [group for document in documents for group in _groups(document)]
         if not groups:
-            problems.append(f"{path}: holds no `groups`, so it is no file of Prometheus rules")
+            problems.append(f"{path}: has no `groups`, so it is not a Prometheus rule file")
         for rule in (rule for group in groups for rule in _items(group, "rules")):
             if rule.text("alert"):
-                made = _rule(rule, Path(path).name, problems)
-                if made is not None and made.name not in expected:
-                    rules.append(made)
+                parsed = _rule(rule, Path(path).name, problems)
+                if parsed is not None and parsed.name not in expected:
+                    rules.append(parsed)
     if problems:
         raise ConfigError("metrics.rules", problems)
     return tuple(rules)
@@ -44,8 +51,8 @@ def load_rules(paths: Sequence[str], expected: Collection[str] = ()) -> tuple[Ru
 
 def _groups(document: Node) -> Iterator[Node]:
     """Yield the groups of a rule file, of a PrometheusRule, or of a List of them."""
-    for one in _items(document, "items") or [document]:
-        spec = one.get("spec") if one.text("kind") == "PrometheusRule" else one
+    for item in _items(document, "items") or [document]:
+        spec = item.get("spec") if item.text("kind") == "PrometheusRule" else item
         yield from _items(spec, "groups") if spec else ()
 
 
@@ -55,29 +62,34 @@ def _items(node: Node, name: str) -> list[Node]:
 
 
 def _rule(rule: Node, source: str, problems: list[str]) -> Rule | None:
-    """All values are text, as Prometheus takes them: `severity: yes` is "yes"."""
+    """Parse one alerting rule, or append to `problems` and return None.
+
+    All values are read as strings, as Prometheus does: `severity: yes` is "yes".
+    """
     name, expr, hold = rule.text("alert"), rule.text("expr"), rule.text("for") or "0s"
     before = len(problems)
     if not expr.strip():
         problems.append(f"{source}:{rule.line}: the rule {name} has no `expr`")
     if hold != "0" and _DURATION.sub("", hold):
-        problems.append(f"{source}:{rule.line}: the rule {name}: {hold!r} is no time such as 15m")
+        problems.append(
+            f"{source}:{rule.line}: the rule {name}: {hold!r} is not a duration such as 15m"
+        )
     if len(problems) > before:
         return None
     notes = (rule.text("annotations", key) for key in ("summary", "description", "message"))
     summary = next(filter(None, notes), "")
     labels = rule.get("labels")
-    named = labels.value if labels and isinstance(labels.value, dict) else {}
+    label_nodes = labels.value if labels and isinstance(labels.value, dict) else {}
     return Rule(
         name=name,
         expr=expr,
         hold=seconds(hold),
-        labels={k: v.value for k, v in named.items() if isinstance(v.value, str)},
+        labels={k: v.value for k, v in label_nodes.items() if isinstance(v.value, str)},
         summary="" if "{{" in summary else " ".join(summary.split()).rstrip("."),
         source=source,
     )
 
 
 def seconds(text: str) -> float:
-    """Return a duration of Prometheus ("15m", "1h30m") in seconds."""
+    """Convert a Prometheus duration ("15m", "1h30m") to seconds."""
     return sum(int(n) * _SECONDS[unit] for n, unit in _DURATION.findall(text))

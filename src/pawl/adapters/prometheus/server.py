@@ -1,11 +1,13 @@
-"""`pawl.ports.metrics.Metrics` over the HTTP API of Prometheus (v1), which Thanos, Mimir,
-VictoriaMetrics and others serve too.
+"""Implements `pawl.ports.metrics.Metrics` with the Prometheus HTTP API (v1).
 
-An answer with warnings is a partial one (a store that did not answer), and a partial answer is no
-answer. Warnings of PromQL itself, about how a query is written, are not of that kind.
+Thanos, Mimir, VictoriaMetrics and others serve the same API.
 
-VictoriaMetrics says `isPartial` instead. Unless it is told `nocache`, it answers for 30 s earlier
-than it was asked, and moves both ends of a range of 50 points and more (its issues 241 and 563).
+A response with warnings is partial (for example, a store did not respond) and is treated as an
+error. PromQL warnings about how a query is written are ignored.
+
+VictoriaMetrics sets `isPartial` instead. Without `nocache`, it also returns data from 30 s before
+the requested time and shifts both ends of a range of 50 or more points (VictoriaMetrics issues 241
+and 563).
 """
 
 from __future__ import annotations
@@ -25,9 +27,9 @@ from pawl.ports.metrics import MetricsRefused
 
 D = TypeVar("D")
 MOST_POINTS = 10_000
-"""Prometheus refuses more than 11,000 points in a series; longer ranges are asked for in parts."""
+"""Points per range request. Prometheus rejects more than 11,000, so longer ranges are split."""
 QUOTED = 500
-"""Letters of the server's own words that an error repeats: errors go into the journal."""
+"""Maximum length of server error text quoted in a message, which is stored in the journal."""
 
 
 class _Envelope(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,7 +53,7 @@ class _Data(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PrometheusMetrics:
-    """`labels` are those of the series that queries are about, of all that the server holds."""
+    """Queries a Prometheus-compatible server. `labels` are added to every selector in a query."""
 
     def __init__(self, http: Http, labels: Mapping[str, str] | None = None) -> None:
         self._http = http
@@ -90,38 +92,44 @@ class PrometheusMetrics:
             if response.status_code != 200:
                 self._refuse(response, f"HTTP {response.status_code}")
             raise Unreachable(
-                f"{self._http.who} at {self._http.url} answered what is not its API: {error}"
+                f"{self._http.who} at {self._http.url} did not return a Prometheus API response: "
+                f"{error}"
             ) from error
         if envelope.status != "success":
             self._refuse(response, (envelope.error or envelope.error_type)[:QUOTED])
         partial = [w for w in envelope.warnings if not w.startswith("PromQL ")]
         if envelope.partial:
-            partial.append("not all of its storage has answered")
+            partial.append("some storage nodes did not respond")
         if partial:
             raise Unreachable(
-                f"{self._http.who} at {self._http.url} gave only a part of the answer: "
+                f"{self._http.who} at {self._http.url} returned a partial response: "
                 f"{partial[0][:QUOTED]}"
             )
         try:
             return msgspec.json.decode(envelope.data, type=into, strict=False)
         except msgspec.DecodeError as error:
             raise Unreachable(
-                f"{self._http.who} at {self._http.url} answered what pawl cannot read: {error}"
+                f"{self._http.who} at {self._http.url} returned an invalid response: {error}"
             ) from error
 
     def _refuse(self, response: httpx2.Response, said: str) -> NoReturn:
-        """422 and 503 are also Prometheus' timeouts and aborts; they, and any 5xx or 429, pass."""
-        status, where = response.status_code, f"{self._http.who} at {self._http.url}"
+        """Raise `Unreachable` for a transient error, and `MetricsRefused` for any other error.
+
+        Any 5xx or 429 is transient, as are query timeouts and cancellations, which Prometheus
+        reports as 422 or 503.
+        """
+        status, server = response.status_code, f"{self._http.who} at {self._http.url}"
         if status >= 500 or status == 429 or "timed out" in said or "canceled" in said:
-            raise Unreachable(f"{where} could not answer: {said}")
+            raise Unreachable(f"{server} could not run the query: {said}")
         fix = {
             401: "; check `metrics.token_file`, or `user` and `password_file`",
-            403: "; this account may not query",
-            404: "; check `metrics.url`, which must be what stands before /api/v1",
+            403: "; this account is not authorized to run queries",
+            404: "; check `metrics.url`, which must be the base URL without /api/v1",
         }.get(status, "")
         if response.has_redirect_location:
-            fix = f"; it leads to {response.headers['Location'][:200]}: pawl cannot log in there"
-        raise MetricsRefused(f"{where} refuses (HTTP {status}): {said}{fix}")
+            location = response.headers["Location"][:200]
+            fix = f"; it redirects to {location}, where pawl cannot log in"
+        raise MetricsRefused(f"{server} rejected the request (HTTP {status}): {said}{fix}")
 
 
 def _series(data: _Data, who: str) -> tuple[Series, ...]:
@@ -132,16 +140,16 @@ def _series(data: _Data, who: str) -> tuple[Series, ...]:
         elif data.kind in ("vector", "matrix"):
             results = msgspec.json.decode(data.result, type=tuple[_Result, ...])
         else:
-            raise MetricsRefused(f"the query gives a {data.kind}, and not numbers over time")
-        made = []
+            raise MetricsRefused(f"the query returns a {data.kind}, not a numeric time series")
+        series = []
         for r in results:
             points = r.values or ((r.value,) if r.value else ())
-            at_, values = finite((t for t, _ in points), (_number(v) for _, v in points))
-            if at_:
-                made.append(Series(labels=r.metric, at=at_, values=values))
-        return tuple(made)
+            timestamps, values = finite((t for t, _ in points), (_number(v) for _, v in points))
+            if timestamps:
+                series.append(Series(labels=r.metric, at=timestamps, values=values))
+        return tuple(series)
     except (msgspec.DecodeError, ValueError) as error:
-        raise Unreachable(f"{who} answered what pawl cannot read: {error}") from error
+        raise Unreachable(f"{who} returned an invalid response: {error}") from error
 
 
 def _number(text: str) -> float:
