@@ -311,7 +311,7 @@ def session_over_api(
     certificate(directory)
     transport = WorldTransport(cluster.world, others)
     kubeconfig = kubeconfig_of(directory, "https://simulated")
-    client = KubeClient(kubeconfig, "", 30.0, way=lambda _: transport)
+    client = KubeClient(kubeconfig, "", 30.0, way=lambda _, **_options: transport)
     session = cluster.session()
     session.kube = ReadsByApi(session, client)
     session.workloads = ApiWorkloads(client)  # type: ignore[assignment]

@@ -195,7 +195,7 @@ def test_serves_every_binary_of_what_was_asked_and_no_more(
 ) -> None:
     source = harness.serving(tmp_path, stack)
     if component == "etcd" and not harness.has_etcd:
-        with pytest.raises(GivesWay, match="only Kubernetes"):
+        with pytest.raises(GivesWay, match=r"only Kubernetes and etcd 3\.4"):
             provide(source, component, HAS, tmp_path / "into")
         return
     provided = provide(source, component, HAS, tmp_path / "into")

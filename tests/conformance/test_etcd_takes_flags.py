@@ -14,6 +14,8 @@ import pytest
 from pawl.adapters.hosts import flagcheck
 from pawl.model.facts import etcd_flags
 from pawl.model.facts.cluster import EtcdMember
+from pawl.model.version import Version
+from pawl.rules import etcd
 from support_binaries import binaries
 from support_ports import free_ports
 
@@ -52,6 +54,20 @@ def refused(program: Path, flags: tuple[str, ...]) -> tuple[str, ...]:
     poison = flagcheck.probe_of("etcd", flags).poison
     ran = subprocess.run([program, *flags, *poison], capture_output=True, text=True, check=False)
     return flagcheck.complaints("etcd", flags, ran.returncode, f"{ran.stdout}\n{ran.stderr}")
+
+
+def test_flags_of_3_4_that_3_5_rejects_have_rules(
+    programs: dict[str, Path], tmp_path: Path
+) -> None:
+    def listed(program: Path) -> set[str]:
+        ran = subprocess.run([program, "--help"], capture_output=True, text=True, check=True)
+        return set(re.findall(r"^  (--[\w-]+)", ran.stdout + ran.stderr, re.MULTILINE))
+
+    old, new = binaries("etcd", "3.4.16", tmp_path) / "etcd", programs[BEFORE]
+    removed = (*(listed(old) - listed(new)), "--logger=capnslog")
+    assert len(etcd.dropped_flags(removed, Version.parse(BEFORE))) == len(removed) > 1
+    assert refused(old, ("--logger=capnslog",)) == ()
+    assert refused(new, ("--logger=capnslog",))
 
 
 def test_each_dropped_flag_has_the_successor_that_etcd_names(dropped: dict[str, str]) -> None:

@@ -33,7 +33,7 @@ from support_binaries import binaries
 from support_pki import credentials
 from support_ports import free_ports
 
-OLD, NEW = "3.5.33", "3.6.14"
+OLDEST, OLD, NEW = "3.4.16", "3.5.33", "3.6.14"
 HOSTS = {f"etcd-{n}": f"127.0.0.{n + 1}" for n in (1, 2, 3)}
 SYSTEMCTL = """#!/bin/sh
 set -- $SSH_CONNECTION "$@"
@@ -131,6 +131,14 @@ class Rig:
         (at / f"{address}.environment").write_text(" ".join(environment) + "\n")
         (at / f"{address}.pid").touch()
 
+    def install(self, version: str, *, without: str = "") -> None:
+        """Install a release if it is absent, and remove one of its binaries."""
+        directory = self.at / "opt/etcd" / version
+        if not directory.exists():
+            binaries("etcd", version, directory)
+        if without:
+            (directory / without).unlink()
+
     def systemctl(self, verb: str) -> None:
         for address in HOSTS.values():
             environment = {**os.environ, "SSH_CONNECTION": f"- - {address} -"}
@@ -182,12 +190,19 @@ def rig(tmp_path: Path) -> Iterator[Rig]:
             os.kill(int(file.read_text()), signal.SIGKILL)
 
 
-def test_rollback_script_restores_data_and_binary_and_verifies_them(rig: Rig) -> None:
+@pytest.mark.parametrize(
+    ("old", "new", "missing"),
+    [(OLD, NEW, ""), (OLD, NEW, "etcdutl"), (OLDEST, OLD, "etcdctl")],
+)
+def test_rollback_script_restores_data_and_binary_and_verifies_them(
+    rig: Rig, old: str, new: str, missing: str
+) -> None:
     snapshot = rig.at / "a snapshot.db"
-    rig.start(OLD)
+    rig.install(old, without=missing)
+    rig.start(old)
     rig.etcdctl("put", "key", "then")
     rig.etcdctl("snapshot", "save", str(snapshot), hosts=["etcd-1"])
-    rig.start(NEW)
+    rig.start(new)
     rig.etcdctl("put", "key", "since")
     assert rig.values() == {"since"}
     backup = Backup(
@@ -196,13 +211,13 @@ def test_rollback_script_restores_data_and_binary_and_verifies_them(rig: Rig) ->
         sha256=hashlib.sha256(snapshot.read_bytes()).hexdigest(),
         size=snapshot.stat().st_size,
         revision=1,
-        etcd=OLD,
+        etcd=old,
         proof="",
     )
 
     async def generate() -> str:
         async with open_session(rig.config) as session:
-            made, versions = Kept(run="r", at=0.0, backup=backup), {("etcd", h): OLD for h in HOSTS}
+            made, versions = Kept(run="r", at=0.0, backup=backup), {("etcd", h): old for h in HOSTS}
             state = await session.observe()
             return restore.script(state, session.config, made, versions, rig.argv("verify"))
 
@@ -214,7 +229,7 @@ def test_rollback_script_restores_data_and_binary_and_verifies_them(rig: Rig) ->
         assert ran.stdout.count("verified at revision") == len(HOSTS)
         assert rig.values() == {"then"}
         status = rig.etcdctl("endpoint", "status", "-w", "json")
-        assert status.count(f'"version":"{OLD}"') == len(HOSTS)
+        assert status.count(f'"version":"{old}"') == len(HOSTS)
         if not rig.etcdctl("get", "later"):
             rig.etcdctl("put", "later", "written after the restore")
     assert json.loads(rig.etcdctl("get", "later", "-w", "json"))["kvs"][0]["version"] == 1
@@ -255,6 +270,35 @@ def test_restore_command_resumes_and_recovers_a_cluster_that_is_down(rig: Rig) -
     again = json.loads(rig.pawl("restore", saved["path"], "--yes", "-o", "json"))
     assert rig.values() == {"then"}
     assert min(again["revisions"].values()) > 2 * restore.BUMP
+
+
+@pytest.mark.parametrize("missing", ["", "etcdctl"])
+def test_commands_save_and_restore_a_snapshot_of_etcd_3_4(rig: Rig, missing: str) -> None:
+    rig.install(OLDEST, without=missing)
+    rig.start(OLDEST)
+    rig.etcdctl("put", "key", "then")
+    assert rig.values() == {"then"}
+    saved = json.loads(rig.pawl("snapshot", "-o", "json"))
+    rig.etcdctl("put", "key", "since")
+    rig.pawl("restore", saved["path"], "--yes")
+    assert rig.values() == {"then"}
+
+
+@pytest.mark.parametrize("version", [OLDEST, OLD])
+def test_snapshot_is_verified_with_etcdctl_if_there_is_no_etcdutl(rig: Rig, version: str) -> None:
+    rig.install(version)
+    rig.start(version)
+    rig.etcdctl("put", "key", "value")
+    assert rig.values() == {"value"}
+    saved = json.loads(rig.pawl("snapshot", "-o", "json"))
+    etcdctl = hashlib.sha256((rig.at / "opt/etcd/current/etcdctl").read_bytes()).hexdigest()
+
+    async def verify() -> str:
+        async with open_session(rig.config) as session:
+            path, revision = Path(saved["path"]), saved["revision"]
+            return await session.hosts.restore_snapshot("etcd-1", path, revision, 1, {etcdctl})
+
+    assert anyio.run(verify).endswith(f"at revision {saved['revision']}")
 
 
 def test_verification_fails_for_members_on_other_data(rig: Rig) -> None:

@@ -343,14 +343,15 @@ async def test_different_hashes_stop_everything() -> None:
 
 
 @pytest.mark.parametrize("target", [CONTROL_PLANE, ETCD], ids=["control-plane", "etcd"])
-def test_run_succeeds_with_etcd_too_old_for_hash_comparison(target: Target) -> None:
+def test_run_compares_the_data_of_old_etcd_members(target: Target) -> None:
     @virtual
     async def run() -> None:
         cluster = SimCluster(policy=QUICK, etcd_version="3.5.9")
         plan = planned(cluster, target)
-        assert "PAWL-E032" in {f.code for f in plan.findings}
+        cluster.world.etcd.corrupt.add("etcd-2")
         ended = await drive(cluster, plan)
-        assert ended.outcome == "done", ended.why
+        assert ended.outcome == "failed"
+        assert "hold different data" in ended.why
 
     run()
 

@@ -147,6 +147,20 @@ class Images(SimRuntime):
 
 
 @virtual
+async def test_etcd_3_5_image_with_etcdctl_needs_no_etcdutl_download() -> None:
+    cluster = SimCluster(policy=QUICK, kubeadm=True, etcd_version="3.5.3")
+    image = release("etcd", "3.5.3") | {"etcdctl": "c" * 64}
+    cluster.world.releases["etcd", "3.5.3", ""] = image | {"etcdutl": "b" * 64}
+    for member in cluster.state().members:
+        cluster.world.hosts[member.host].staged["etcd"]["3.5.3"] = image
+    session, state = cluster.session(), cluster.state()
+    plan = make_plan(state, Target(kubernetes="1.37.0"), cluster.config)
+    session.runtime = Images(session.process, session.hosts, packages=True)
+    _, binaries = await pinned(plan, state, session.artifacts, session.runtime)
+    assert [b.files for b in binaries if b.component == "etcd"] == [image]
+
+
+@virtual
 async def test_a_tool_that_images_of_etcd_lack_is_that_of_their_release() -> None:
     """Each snapshot is proven with it, also by a worker whose machine has no copy yet."""
     cluster = SimCluster(policy=QUICK, kubeadm=True)

@@ -233,12 +233,12 @@ CASES: list[tuple[str, Severity, Callable[[], ClusterState], Target]] = [
     ("E028", B, part("etcd-1", "etcd", settings=EtcdSettings(given=(NAME, NAME_VARIABLE))), GOAL),
     ("E029", B, part("etcd-1", "etcd", settings=EtcdSettings(error="it is missing")), GOAL),
     ("E030", B, part("etcd-1", "etcd", pod=True, settings=EtcdSettings(given=(NAME,))), GOAL),
-    ("E032", W, sized(etcd="3.5.9"), replace(GOAL, etcd="")),
     ("E031", B, host("etcd-1", etcd_data="", installed=(MOVED_ETCD,)), GOAL),
     ("E009", W, sized(members=1), GOAL),
     ("E010", W, sized(etcd="3.5.25"), GOAL),
     ("E011", B, sized(), replace(GOAL, etcd="3.6.4")),
     ("E012", B, part("etcd-1", "etcd", flags=("--enable-v2=true",)), GOAL),
+    ("E012", B, part("etcd-1", "etcd", flags=("--logger=capnslog",), by_environment=True), GOAL),
     (
         "E022",
         W,

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import anyio
+import pytest
 
-from pawl.adapters.etcd import GatewayEtcd
+from pawl.adapters.etcd import GatewayEtcd, grpc_hash
 from pawl.adapters.etcd.gateway import HashKV, Header, Status
 from pawl.model.settings.machines import HostConfig
 
@@ -38,3 +39,17 @@ def test_members_hash_their_data_one_after_the_other() -> None:
     hashes = anyio.run(GatewayEtcd(members, lambda: HOSTS, 2379).hashes)
     assert [(h.host, h.hash) for h in hashes] == [("e1", 7), ("e2", 7), ("e3", 7)]
     assert members.most == 1
+
+
+def test_grpc_request_encodes_a_large_revision() -> None:
+    assert grpc_hash.encode_request(300).hex(" ") == "00 00 00 00 03 08 ac 02"
+
+
+@pytest.mark.parametrize(
+    "body",
+    ["", "0000000000", "00000000031001", "01000000021001", "00000000021080", "00000000020a05"],
+    ids=["empty", "no fields", "truncated", "compressed", "open integer", "long field"],
+)
+def test_malformed_grpc_response_is_rejected(body: str) -> None:
+    with pytest.raises(ValueError, match=r"gRPC|invalid"):
+        grpc_hash.decode_response(bytes.fromhex(body))

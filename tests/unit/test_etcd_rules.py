@@ -48,6 +48,9 @@ def test_an_unknown_minor_cannot_be_passed() -> None:
 @pytest.mark.parametrize(
     ("flag", "target", "refused"),
     [
+        ("--logger=capnslog", "3.5.33", True),
+        ("--logger=zap", "3.5.33", False),
+        ("--experimental-backend-bbolt-freelist-type=map", "3.5.33", True),
         ("--enable-v2=true", "3.6.14", True),
         ("--enable-v2=true", "3.5.33", False),
         ("--proxy-dial-timeout=1", "3.6.14", True),

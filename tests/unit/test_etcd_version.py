@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from pawl.model.actions import PointOfNoReturn
 from pawl.model.errors import Refused
 from pawl.model.plan import Target
 from pawl.planning.planner import plan
@@ -47,6 +48,15 @@ def test_external_etcd_is_compared_with_the_minimum_only() -> None:
 
 def test_current_etcd_gets_no_warning() -> None:
     assert warnings("3.6.14", Target(kubernetes="1.37.0", etcd="3.7.1")) == []
+
+
+def test_plan_from_3_4_to_3_7_states_which_hop_has_no_online_downgrade() -> None:
+    async def losses() -> list[str]:
+        cluster = SimCluster(etcd_version="3.4.16", elections=None)
+        steps = plan(cluster.state(), Target(etcd="3.7.1"), cluster.config).steps
+        return [step.action.loses for step in steps if isinstance(step.action, PointOfNoReturn)]
+
+    assert ["no online downgrade" in text for text in run_virtual(losses())] == [True, False, False]
 
 
 @pytest.mark.parametrize(

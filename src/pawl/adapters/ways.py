@@ -4,12 +4,18 @@ from __future__ import annotations
 
 import socket
 import ssl
-from collections.abc import Callable
+from typing import Protocol
 
 import httpx2
 
-Way = Callable[[ssl.SSLContext], httpx2.AsyncBaseTransport | None]
-"""Makes the transport of a client, with the context that verifies who answers."""
+
+class Way(Protocol):
+    """Creates the transport of a client. `context` verifies the server; `http2` selects HTTP/2."""
+
+    def __call__(
+        self, context: ssl.SSLContext, /, *, http2: bool = False
+    ) -> httpx2.AsyncBaseTransport | None: ...
+
 
 QUIET_SECONDS = 2
 """After which the kernel asks whether the other end still knows a connection, and again. A machine
@@ -19,7 +25,9 @@ UNANSWERED = 15
 """Such questions in a row after which the machine is taken for gone."""
 
 
-def kept_alive(context: ssl.SSLContext, proxy: str | None = None) -> httpx2.AsyncHTTPTransport:
+def kept_alive(
+    context: ssl.SSLContext, proxy: str | None = None, *, http2: bool = False
+) -> httpx2.AsyncHTTPTransport:
     """Return a transport whose connections end when the other side has forgotten them."""
     idle = getattr(socket, "TCP_KEEPIDLE", 0x10)  # macOS names it TCP_KEEPALIVE
     options = [
@@ -29,9 +37,9 @@ def kept_alive(context: ssl.SSLContext, proxy: str | None = None) -> httpx2.Asyn
         (socket.IPPROTO_TCP, socket.TCP_KEEPCNT, UNANSWERED),
     ]
     return httpx2.AsyncHTTPTransport(
-        verify=context, trust_env=False, proxy=proxy, socket_options=options
+        verify=context, trust_env=False, proxy=proxy, socket_options=options, http2=http2
     )
 
 
-def directly(_: ssl.SSLContext) -> None:
+def directly(_: ssl.SSLContext, *, http2: bool = False) -> None:
     """Return None: a client connects by itself."""

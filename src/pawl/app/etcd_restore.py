@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext, suppress
+from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,16 +18,20 @@ from pawl.model import backup
 from pawl.model.errors import ConfigError, Refused, StepFailed, Unreachable
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.settings.layout import WORKER
-from pawl.model.version import Minor, Version, minor_of
+from pawl.model.version import Version, minor_of
 from pawl.planning.ways_back import restore as procedure
 from pawl.planning.ways_back.restore import Command, Order, Restore
 from pawl.ports.etcd import MemberRevision, Snapshot
 from pawl.ports.lock import LockNote
+from pawl.rules.etcd import snapshot_tools
 
 if TYPE_CHECKING:
     from pawl.app.wiring import Session
 
 Report = Callable[[str], None]
+CHECKSUMS_SINCE = Version.parse("3.5.6")
+FALLBACK_RELEASE = Version.parse("3.5.33")
+"""The release whose etcdutl restores snapshots of an etcd that is too old for pawl's checksums."""
 HEARTBEAT_SECONDS = 10.0
 POLL_SECONDS = 0.5
 RESUME_SECONDS = 24 * 3600
@@ -230,16 +235,17 @@ async def _execute(session: Session, host: str, command: Command, file: Path) ->
 
 
 async def _find_tools(session: Session, state: ClusterState, host: str) -> str:
-    """Return a directory on the host with the member's etcdutl; upload it if there is none."""
+    """Return a directory on the host with the member's snapshot tool; upload one if necessary."""
     layout, version = session.config.layout, _version(state, host)
-    name = "etcdutl" if version.minor_line >= Minor(3, 5) else "etcdctl"
-    for directory in (f"{layout.root}/etcd/{version}", "/usr/local/bin", "/usr/bin"):
+    directories = (f"{layout.root}/etcd/{version}", "/usr/local/bin", "/usr/bin")
+    for name, directory in product(snapshot_tools(version), directories):
         with suppress(StepFailed):
             output = await session.hosts.run(host, [f"{directory}/{name}", "version"])
             if str(version) in output.split():
                 return directory
+    name, release = "etcdutl", version if version >= CHECKSUMS_SINCE else FALLBACK_RELEASE
     processor = next(h.processor for h in state.hosts if h.name == host)
-    artifact = await session.artifacts.fetch("etcd", version, processor=processor)
+    artifact = await session.artifacts.fetch("etcd", release, processor=processor)
     directory = f"{layout.root}/etcd/.pawl-restore"
     await session.hosts.send(host, artifact.file(name).path, f"{directory}/{name}")
     await session.hosts.run(host, ["chmod", "0700", f"{directory}/{name}"])

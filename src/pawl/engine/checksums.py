@@ -24,6 +24,7 @@ from pawl.model.plan import Plan
 from pawl.model.version import Version
 from pawl.ports.artifacts import Artifacts, Report, silent
 from pawl.ports.hosts import Runtime
+from pawl.rules.etcd import snapshot_tools
 
 
 async def pinned(
@@ -147,12 +148,11 @@ async def _released(
 async def _with_etcdutl(
     row: Binaries, artifacts: Artifacts, state: ClusterState, report: Report
 ) -> Binaries:
-    """Add the checksum of the release's etcdutl to the checksums of an etcd image.
+    """Add the release's etcdutl to the files of an etcd image that cannot restore snapshots.
 
-    pawl uses etcdutl to verify and restore snapshots. The Kubernetes project's etcd images up to
-    3.6.5 do not include it.
+    Kubernetes' images up to etcd 3.6.5 have no etcdutl. Before 3.6, their etcdctl is sufficient.
     """
-    if row.component != "etcd" or "etcdutl" in row.files:
+    if row.component != "etcd" or row.files.keys() & snapshot_tools(Version.parse(row.version)):
         return row
     places = [Place(host=host, component="etcd", version=row.version) for host in row.hosts]
     released = await _released(artifacts, places, state, report)

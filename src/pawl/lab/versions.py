@@ -18,7 +18,7 @@ KUBERNETES = {
     )
 }
 """The newest release of each minor version on conda-forge, or else its first release."""
-ETCD = {"3.5": "3.5.33", "3.6": "3.6.14", "3.7": "3.7.0"}
+ETCD = {"3.4": "3.4.16", "3.5": "3.5.33", "3.6": "3.6.14", "3.7": "3.7.0"}
 
 MONITORING = {"kube-state-metrics": "2.15.0"}
 """In the monitoring machine's image. Prometheus and Alertmanager are the host's packages."""

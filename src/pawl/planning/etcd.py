@@ -284,13 +284,20 @@ def _gate(draft: Draft, last: EtcdMember, target: Version, *, single: bool) -> N
             why=f"Watches the cluster. As long as {last.host} is old, every member can go back to "
             "the old release.",
         )
+    previous = target.minor_line + -1
+    only_snapshot = (
+        ""
+        if etcd.downgrade_rule(target.minor_line, previous)
+        else f" There is no online downgrade to {previous}: a rollback then needs a snapshot "
+        "restore, which loses all later writes."
+    )
     point_of_no_return(
         draft,
         base,
         PointOfNoReturn(
             approval=LAST_MEMBER,
             loses=f"Once the last member is upgraded, etcd's cluster version is "
-            f"{target.minor_line}, and the old release no longer starts.",
+            f"{target.minor_line}, and the old release no longer starts.{only_snapshot}",
             guards=guards,
         ),
         ""

@@ -15,13 +15,16 @@ from pawl.model.facts import etcd_flags
 from pawl.model.facts import flags as flag_list
 from pawl.model.version import Minor, Version
 
-HASH_KV_SINCE = Version.parse("3.5.10")
-"""The first release whose JSON gateway serves HashKV (etcd-io/etcd#16490)."""
+WITHOUT_ETCDUTL = Minor(3, 4)
+"""The only supported minor version that has no etcdutl (CHANGELOG-3.5)."""
+ETCDCTL_RESTORE_REMOVED = Minor(3, 6)
+"""The first minor version whose etcdctl cannot restore snapshots (CHANGELOG-3.6)."""
 
 
-def lacks_hash_kv(version: str | None) -> bool:
-    """Return whether a member of this version is known to be too old to report its data hash."""
-    return Version.parse(version) < HASH_KV_SINCE if version else False
+def snapshot_tools(version: Version) -> tuple[str, ...]:
+    """Return the binaries of a release that can restore a snapshot, the preferred one first."""
+    etcdutl = ("etcdutl",) if version.minor_line > WITHOUT_ETCDUTL else ()
+    return (*etcdutl, "etcdctl") if version.minor_line < ETCDCTL_RESTORE_REMOVED else etcdutl
 
 
 @functools.cache
@@ -39,15 +42,12 @@ def bad(version: Version) -> tuple[BadRange, ...]:
 
 
 def dropped_flags(flags: tuple[str, ...], target: Version) -> tuple[tuple[str, Dropped], ...]:
-    """Return the flags in use that a binary of `target` refuses, each with the rule.
-
-    `--logger=capnslog` is a refused value, not a refused flag: asking the staged binary finds it.
-    """
+    """Return the flags in use that a binary of `target` rejects, each with its rule."""
     found = []
     for flag in flags:
         name = flag_list.name_of(flag)
         for row in rules().dropped:
-            hit = name.startswith(row.name) if row.prefix else name == row.name
+            hit = name.startswith(row.name) if row.prefix else row.name in (name, flag)
             if hit and target.minor_line >= row.since:
                 found.append((flag, row))
                 break  # the release that dropped it knows the remedy

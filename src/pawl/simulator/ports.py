@@ -24,7 +24,6 @@ from pawl.ports.etcd import Hash, MemberRevision, Snapshot
 from pawl.ports.lease import LeaseRecord
 from pawl.ports.machines import Checksums, Image
 from pawl.ports.observer import EVERYTHING, Part
-from pawl.rules.etcd import lacks_hash_kv
 from pawl.simulator.kubernetes.workloads import workload_facts
 from pawl.simulator.machine import BOOT_SECONDS, SimHost
 from pawl.simulator.observe import snapshot
@@ -144,8 +143,6 @@ class SimEtcdPort(SimPort):
     ) -> tuple[Hash, ...]:
         world = await self._process.turn(API)
         etcd = world.etcd
-        if any(lacks_hash_kv(etcd.version(h)) for h in etcd.up() if not of or h in of):
-            raise StepFailed("etcd has no HashKV in its JSON gateway.")
         return tuple(
             Hash(
                 host=h,

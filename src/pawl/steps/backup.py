@@ -11,7 +11,9 @@ from pawl.model.backup import Backup, Kept
 from pawl.model.binaries import Place
 from pawl.model.errors import StepFailed
 from pawl.model.facts.cluster import ClusterState
+from pawl.model.version import Version
 from pawl.rules import run_view
+from pawl.rules.etcd import snapshot_tools
 from pawl.rules.versions import version_of
 from pawl.steps import etcd_health, staging
 from pawl.steps.executors import performs
@@ -43,7 +45,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
             await staging.lay(ctx, Place(host=each.host, component="etcd", version=str(version)))
     async with ctx.effect("restore-proof", host) as epoch:
         proof = await ctx.tools.hosts.restore_snapshot(
-            host, snapshot.path, snapshot.revision, epoch, _etcdutls(ctx)
+            host, snapshot.path, snapshot.revision, epoch, _tool_checksums(ctx)
         )
     made = Backup(
         step=step,
@@ -59,9 +61,14 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
     return f"{snapshot.path.name}: revision {snapshot.revision}, {snapshot.size} bytes. {proof}"
 
 
-def _etcdutls(ctx: Context) -> frozenset[str]:
-    """Return the SHA-256 of every etcdutl in the plan; no other one is run."""
-    return frozenset(b.files["etcdutl"] for b in ctx.plan.binaries if "etcdutl" in b.files)
+def _tool_checksums(ctx: Context) -> frozenset[str]:
+    """Return the SHA-256 of every binary in the plan that can restore a snapshot."""
+    return frozenset(
+        row.files[name]
+        for row in ctx.plan.binaries
+        if row.component == "etcd"
+        for name in row.files.keys() & snapshot_tools(Version.parse(row.version))
+    )
 
 
 def _source(state: ClusterState, planned: str) -> str:

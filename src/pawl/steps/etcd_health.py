@@ -14,7 +14,6 @@ from pawl.model.errors import Temporary, Unclassifiable, Unreachable
 from pawl.model.facts.cluster import ClusterState, EtcdMember, Host
 from pawl.ports.observer import Part
 from pawl.rules import quorum
-from pawl.rules.etcd import lacks_hash_kv
 
 GATE_APART = 2.0
 MOVE_SECONDS = 5.0
@@ -191,10 +190,7 @@ async def equal_hashes(ctx: Context, of: Collection[str] = (), *, only_ready: bo
     where that holds up no request (see `Etcd.hashes`).
 
     A difference is checked again, because a compaction in between changes the hashes.
-    Nothing is compared while a member is too old for HashKV; the plan warns of that (PAWL-E032).
     """
-    if any(lacks_hash_kv(m.version) for m in ctx.state.members if not of or m.host in of):
-        return
     for attempt in (1, 2, 3):
         hashes = await ctx.tools.etcd.hashes(of, only_ready=only_ready)
         if not hashes and only_ready:

@@ -8,7 +8,7 @@ of https://github.com/etcd-io/etcd.
 from __future__ import annotations
 
 import platform
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal, get_args
 
 from pawl.model.errors import ArtifactError
@@ -16,6 +16,7 @@ from pawl.model.processors import in_go
 from pawl.model.settings.artifacts import PackageFormat
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.model.version import Version
+from pawl.rules.etcd import WITHOUT_ETCDUTL
 
 PACKAGES = tuple(f".{known}" for known in get_args(PackageFormat))
 """How files end that hold a program for a package manager."""
@@ -95,6 +96,13 @@ def expand(name: str) -> tuple[Component, ...]:
         return (COMPONENTS[name],)
     known = ", ".join((*BUNDLES, *COMPONENTS))
     raise ArtifactError(f"there is no artefact called {name!r}. Known are: {known}.")
+
+
+def as_released(component: Component, version: Version) -> Component:
+    """Return the component with only the binaries that this release has."""
+    if component.project != "etcd" or version.minor_line != WITHOUT_ETCDUTL:
+        return component
+    return replace(component, packages=tuple(p for p in component.packages if p[0] != "etcdutl"))
 
 
 def parse_version(component: str, version: Version | str) -> Version:

@@ -25,6 +25,7 @@ from pawl.model.errors import ArtifactError
 from pawl.model.text import line
 from pawl.model.version import Version
 from pawl.ports.artifacts import ArtifactProgress, Report
+from pawl.rules.etcd import WITHOUT_ETCDUTL
 
 PACKAGES = {
     "kube-apiserver": "kubernetes-server",
@@ -34,6 +35,7 @@ PACKAGES = {
     "kube-proxy": "kubernetes-node",
     "kubeadm": "kubernetes-node",
     "kubectl": "kubernetes-client",
+    "etcd": "etcd",
 }
 """The conda package that contains each component."""
 VERIFIED_BY = "the checksum in conda-forge's index, for a build that is not the official release"
@@ -77,8 +79,9 @@ class CondaForge:
         return shutil.which(self._micromamba) is not None
 
     async def provide(self, request: Request, into: Path, report: Report) -> Provided:
-        if request.project != "kubernetes":
-            raise GivesWay("pawl installs only Kubernetes from conda-forge")
+        old_etcd = request.project == "etcd" and request.version.minor_line == WITHOUT_ETCDUTL
+        if request.project != "kubernetes" and not old_etcd:
+            raise GivesWay("pawl installs only Kubernetes and etcd 3.4 from conda-forge")
         if request.platform != Platform.here():
             raise GivesWay(f"micromamba installs for this machine only, not for {request.platform}")
         packages = sorted({f"{PACKAGES[c.name]}=={request.version}" for c in request.components})
@@ -94,19 +97,23 @@ class CondaForge:
                     f"index: {error}. Check your proxy or conda mirror, then try again."
                 ) from error
             raise GivesWay(f"cannot install {request}: {error}") from error
-        paths = {c.name: prefix / "bin" / c.name for c in request.components}
+        paths = {name: prefix / "bin" / name for c in request.components for name in c.binaries}
         if missing := [name for name, path in paths.items() if not path.is_file()]:
             raise GivesWay(f"the packages of {request.version} lack {', '.join(missing)}")
-        return {name: Files({name: path}, VERIFIED_BY) for name, path in paths.items()}
+        return {
+            c.name: Files({name: paths[name] for name in c.binaries}, VERIFIED_BY)
+            for c in request.components
+        }
 
     async def releases(self) -> set[Version]:
         """Return the Kubernetes releases for which the channel has all packages.
 
         The result is empty if micromamba is not installed or the channel is unreachable.
         """
+        packages = {name for name in PACKAGES.values() if name.startswith("kubernetes-")}
         try:
             with tempfile.TemporaryDirectory(prefix="pawl-micromamba-") as root:
-                found = [await self._search(Path(root), name) for name in {*PACKAGES.values()}]
+                found = [await self._search(Path(root), name) for name in packages]
         except (GivesWay, msgspec.MsgspecError):
             return set()
         return set.intersection(*found)

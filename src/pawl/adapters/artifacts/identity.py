@@ -10,11 +10,12 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from pawl.adapters.artifacts.catalog import GO_PACKAGES
+from pawl.adapters.artifacts.catalog import ETCD_MODULES, GO_PACKAGES
 from pawl.compat.adapters.inventory.gofile import pull
 from pawl.compat.inventory.gobuild import BuildInfo, NotGo
 from pawl.model.errors import ArtifactError
 from pawl.model.version import Version
+from pawl.rules.etcd import WITHOUT_ETCDUTL
 
 _OF_A_COMMIT = re.compile(r"\d{14}-[0-9a-f]{12}")
 """What Go writes for a build between releases: "v0.0.0-20260819101112-0123456789ab"."""
@@ -23,6 +24,8 @@ _OF_A_COMMIT = re.compile(r"\d{14}-[0-9a-f]{12}")
 def check_identity(name: str, path: Path, version: Version, *, must_tell: bool = False) -> None:
     """Raise ArtifactError when `path` is not the binary `name` of this release. `must_tell`: also
     when it does not say which release it is of, or that its source was changed."""
+    if name in ETCD_MODULES and version.minor_line == WITHOUT_ETCDUTL and not must_tell:
+        return  # etcd 3.4 predates these modules, and its builds do not record their release
     package = GO_PACKAGES[name]
     try:
         with path.open("rb") as file:

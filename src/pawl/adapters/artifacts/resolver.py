@@ -16,7 +16,14 @@ from dataclasses import replace
 import anyio
 
 from pawl.adapters.artifacts.cache import Cache, Miss
-from pawl.adapters.artifacts.catalog import BUNDLES, PACKAGES, Platform, expand, parse_version
+from pawl.adapters.artifacts.catalog import (
+    BUNDLES,
+    PACKAGES,
+    Platform,
+    as_released,
+    expand,
+    parse_version,
+)
 from pawl.adapters.artifacts.identity import check_identity
 from pawl.adapters.artifacts.source import GivesWay, Provided, Request, Source
 from pawl.adapters.files import remove_tree, turn
@@ -62,8 +69,8 @@ class Resolver:
         progress: Report = silent,
     ) -> Artifact:
         platform = replace(self._platform, arch=processor or self._platform.arch)
-        parts = expand(component)
-        wanted = parse_version(component, version)
+        components, wanted = expand(component), parse_version(component, version)
+        parts = tuple(as_released(part, wanted) for part in components)
         await anyio.to_thread.run_sync(self._cache.prepare)
         request: Request | None = Request(parts, wanted, platform)
         got: dict[str, Artifact] = {}

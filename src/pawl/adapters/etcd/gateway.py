@@ -7,6 +7,7 @@ HTTP 4xx/5xx with the gRPC text. Every call goes to one member's own endpoint an
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -15,6 +16,7 @@ import msgspec
 
 from pawl.adapters.bounded import Lines, begin, paced, read, whole
 from pawl.adapters.deadlines import unanswered, within
+from pawl.adapters.etcd import grpc_hash
 from pawl.adapters.ways import Way, directly
 from pawl.model.errors import StepFailed, Unreachable
 from pawl.model.facts import compaction
@@ -139,7 +141,11 @@ class Gateway:
     `KubeClient` has it."""
 
     def __init__(self, config: EtcdConfig, timeout: float, way: Way = directly) -> None:
-        context = etcd_context(Path(config.ca), Path(config.cert), Path(config.key))
+        self._new_context = partial(
+            etcd_context, Path(config.ca), Path(config.cert), Path(config.key)
+        )
+        context = self._new_context()
+        self._way = way
         self._timeout = timeout
         self._client = httpx2.AsyncClient(
             verify=context, trust_env=False, timeout=within(timeout), transport=way(context)
@@ -169,10 +175,47 @@ class Gateway:
         return await self.call(url, "kv/range", request, Values)
 
     async def hash_kv(self, url: str, revision: int, timeout: float) -> HashKV:
-        """HashKV has its own path from 3.5.10 on; before, the same path gave the hash of the
-        whole backend, which differs between minors and would differ without a fault."""
+        """Return the hash of the member's keys up to a revision.
+
+        The gateway serves HashKV from etcd 3.5.10 on (etcd-io/etcd#16490); older members are
+        queried with gRPC on the same port.
+        """
         request = {"revision": str(revision)}
-        return await self.call(url, "maintenance/hashkv", request, HashKV, timeout)
+        try:
+            return await self.call(url, "maintenance/hashkv", request, HashKV, timeout)
+        except EtcdRefused as error:
+            if error.status != 404:
+                raise
+        return await self._grpc_hash_kv(url, revision, timeout)
+
+    async def _grpc_hash_kv(self, url: str, revision: int, timeout: float) -> HashKV:
+        context = self._new_context()  # a separate one, because a client sets its ALPN protocols
+        try:
+            async with httpx2.AsyncClient(
+                verify=context,
+                http2=True,
+                trust_env=False,
+                timeout=within(timeout),
+                transport=self._way(context, http2=True),
+            ) as client:
+                response = await whole(
+                    client,
+                    "POST",
+                    url + grpc_hash.PATH,
+                    timeout,
+                    content=grpc_hash.encode_request(revision),
+                    headers=grpc_hash.HEADERS,
+                )
+        except (httpx2.HTTPError, OSError) as error:
+            raise self._unreachable(url, error, timeout) from error
+        try:
+            value, compact_revision = grpc_hash.decode_response(response.content)
+        except ValueError as error:
+            # The client does not expose trailers, which hold the cause. Usually the revision was
+            # just compacted, so a retry can succeed.
+            message = f"etcd at {url} returned no hash for revision {revision}"
+            raise EtcdBusy(message, "no hash", response.status_code) from error
+        return HashKV(hash=value, compact_revision=compact_revision)
 
     async def hashed_revision(self, url: str) -> int:
         """Return at which revision HashKV is answered from memory, 0 if at none."""
@@ -263,6 +306,8 @@ class Gateway:
             text = said.message or str(said.error)
         except msgspec.DecodeError:
             text = f"HTTP {response.status_code}"
+            if response.status_code == 404:  # etcd 3.4 disables it if it has a configuration file
+                text += "; check that etcd runs with `enable-grpc-gateway: true`"
         kind = EtcdBusy if response.status_code in BUSY else EtcdRefused
         raise kind(f"etcd at {url} refused: {text}", text, response.status_code)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Collection, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from pathlib import Path
 
 import anyio.to_thread
@@ -104,10 +104,12 @@ class GatewayEtcd:
         urls = [client_url(h, self._port) for h in reachable]
         hashed = await asyncio.gather(*(self._gateway.hashed_revision(u) for u in urls))
         if revision := compaction.ready_on_all(hashed):
-            found = await self._hashes(reachable, revision)
-            # A member that was late with the compaction before has not kept its hash of the last.
-            if len({h.compact_revision for h in found}) == 1:
-                return found
+            # Members older than 3.5.5 keep no hashes, and reject a compacted revision.
+            with suppress(EtcdRefused):
+                found = await self._hashes(reachable, revision)
+                # A member that was late with the previous compaction has not kept this hash.
+                if len({h.compact_revision for h in found}) == 1:
+                    return found
         if only_ready:
             return ()
         reads = await asyncio.gather(*(self._gateway.status(u) for u in urls))
@@ -125,17 +127,7 @@ class GatewayEtcd:
         return True
 
     async def _hash(self, host: HostConfig, revision: int) -> Hash:
-        try:
-            answer = await self._gateway.hash_kv(
-                client_url(host, self._port), revision, HASH_SECONDS
-            )
-        except EtcdRefused as error:
-            if error.status == 404:
-                raise StepFailed(
-                    f"etcd on {host.name} has no HashKV in its JSON gateway (it came with 3.5.10): "
-                    "compare with `etcdctl endpoint hashkv --cluster`, and patch it first"
-                ) from error
-            raise
+        answer = await self._gateway.hash_kv(client_url(host, self._port), revision, HASH_SECONDS)
         return Hash(
             host=host.name,
             hash=answer.hash,

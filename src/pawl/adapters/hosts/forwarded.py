@@ -19,9 +19,11 @@ from pawl.adapters.ways import kept_alive
 class Forwarded(httpx2.AsyncBaseTransport):
     """A transport for `httpx2.AsyncClient`. `context` verifies who answers."""
 
-    def __init__(self, connections: Connections, context: ssl.SSLContext) -> None:
+    def __init__(
+        self, connections: Connections, context: ssl.SSLContext, *, http2: bool = False
+    ) -> None:
         self._connections = connections
-        self._direct = kept_alive(context)
+        self._direct = kept_alive(context, http2=http2)
         # It warns of each answer that is not read to its end: more of it comes by SSH meanwhile.
         logging.getLogger("asyncio").setLevel(logging.ERROR)
 

@@ -48,7 +48,7 @@ sync -- "$(dirname -- "$1")" 2>/dev/null || sync
 """Half a guard would let everything pass: a shell that finds its script at an end says 0. So what
 arrived is compared, and on disk before it has its name. One that lies there is compared too."""
 _FIND_ETCDUTL = """\
-for file in "$1"/current/etcdutl "$1"/*/etcdutl; do
+for file in "$1"/current/etcdutl "$1"/*/etcdutl "$1"/current/etcdctl "$1"/*/etcdctl; do
 	[ -x "$file" ] || continue
 	case " $2 " in *" $(sha256sum <"$file" | cut -d' ' -f1) "*) echo "$file"; exit ;; esac
 done
@@ -266,7 +266,7 @@ class SshHosts:
         tools: Collection[str],
     ) -> str:
         await self.guarded(host, epoch, "sweep", self._restores)
-        etcdutl = await self._etcdutl(host, tools)
+        tool = ["env", "ETCDCTL_API=3", await self._snapshot_tool(host, tools)]
         made = await self.run(host, ["mktemp", "-d", f"{self._restores}XXXXXXXX"])
         directory = made.strip()
         file = posixpath.join(directory, "snapshot.db")
@@ -275,13 +275,13 @@ class SshHosts:
             restored = posixpath.join(directory, "restored")
             await self.run(
                 host,
-                [etcdutl, "snapshot", "restore", file, "--data-dir", restored],
+                [*tool, "snapshot", "restore", file, "--data-dir", restored],
                 seconds=self._timeouts.stage,
             )
             database = posixpath.join(restored, "member", "snap", "db")
             said = await self.run(
                 host,
-                [etcdutl, "snapshot", "status", database, "-w", "json"],
+                [*tool, "snapshot", "status", database, "-w", "json"],
                 seconds=self._timeouts.stage,
             )
         finally:
@@ -296,15 +296,15 @@ class SshHosts:
             )
         return f"Restored on {host}: {keys} keys at revision {revision}"
 
-    async def _etcdutl(self, host: str, tools: Collection[str]) -> str:
-        """Of the release that runs; of another that is staged where it has none, as before 3.5."""
+    async def _snapshot_tool(self, host: str, tools: Collection[str]) -> str:
+        """Return the path of an etcdutl, or else an etcdctl, whose SHA-256 is in `tools`."""
         directory = posixpath.join(self._layout.root, "etcd")
         argv = ["/bin/sh", "-c", _FIND_ETCDUTL, "sh", directory, " ".join(tools)]
         found = (await self.run(host, argv, seconds=hashing.SECONDS)).strip()
         if not found:
             raise StepFailed(
-                f"there is no etcdutl in {directory}/*/ on {host} to prove the snapshot with that "
-                "the plan knows: put one beside etcd there, then make a new plan."
+                f"Cannot verify the snapshot: {directory}/*/ on {host} has no etcdutl (or etcdctl "
+                "before etcd 3.6) that the plan lists. Install one next to etcd, and plan again."
             )
         return found
 

@@ -40,7 +40,8 @@ class Dropped(_Rule, frozen=True, kw_only=True):
     """A flag that etcd rejects starting with minor version `since`.
 
     If `prefix` is set, the rule covers all flags that start with `name`. `known` is the first minor
-    version that accepts the replacement, if that is newer than 3.5.
+    version that accepts the replacement, if that is newer than 3.5. `name` includes a value, as in
+    `--logger=capnslog`, if etcd rejects only that value.
     """
 
     since: Minor

@@ -19,7 +19,9 @@ from pathlib import Path
 from pawl.adapters.files import flock
 from pawl.lab.archive import program_of
 from pawl.model.errors import ArtifactError
+from pawl.model.version import Minor
 from pawl.ports.artifacts import Artifact
+from pawl.rules.etcd import WITHOUT_ETCDUTL
 
 COMPONENTS = {
     "etcd": ("etcd", ("etcd", "etcdctl", "etcdutl")),
@@ -83,6 +85,8 @@ def build(
         if product not in versions:
             continue
         for name in names:
+            if name == "etcdutl" and Minor.parse(versions[product]) == WITHOUT_ETCDUTL:
+                continue
             try:
                 file = artifacts[product].file(name)
             except KeyError as missing:

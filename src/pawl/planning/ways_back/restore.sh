@@ -24,8 +24,12 @@ fail() { echo "$*" >&2; exit 1; }
 snapshot_tool() {
 	if [ -x "$tools/etcdutl" ]; then
 		"$tools/etcdutl" snapshot "$@" </dev/null
-	else # etcd 3.4 has no etcdutl
+	elif [ -x "$tools/etcdctl" ]; then # etcd 3.4 and many images of 3.5 have no etcdutl
 		ETCDCTL_API=3 "$tools/etcdctl" snapshot "$@" </dev/null
+	else # only the server was installed, so use the etcdutl that the upgrade staged
+		for tool in "${tools%/*}"/*/etcdutl; do break; done
+		[ -x "$tool" ] || fail "$tools has neither etcdutl nor etcdctl"
+		"$tool" snapshot "$@" </dev/null
 	fi
 }
 

@@ -283,7 +283,9 @@ def _refused(
 ) -> Iterator[Finding]:
     """Report a removed setting that the operator has to change."""
     name, now = setting.name, minor_of(it.version)
-    if setting.source != "flag":  # etcd ignores unknown variables and configuration keys
+    if "=" in row.name:  # etcd rejects this value from any source
+        name = row.name
+    elif setting.source != "flag":  # etcd ignores unknown variables and configuration keys
         origin = "an environment variable" if setting.source == "environment" else "its config file"
         if setting.value in ("off", "false") or (now and now >= row.since):
             return

@@ -86,18 +86,3 @@ def outdated_etcd(facts: Facts) -> Iterator[Finding]:
             f"To upgrade etcd too, pass `--etcd {release}`.",
             warn=True,
         )
-
-
-@check(E032="etcd is too old for pawl to compare its members' data")
-def hash_comparison(facts: Facts) -> Iterator[Finding]:
-    """Warn that the run skips its data consistency check while a member is too old for it."""
-    old = sorted(m.name for m in facts.state.members if etcd.lacks_hash_kv(m.version))
-    if old and len(facts.state.members) > 1:
-        yield finding(
-            "E032",
-            "etcd",
-            f"has members older than {etcd.HASH_KV_SINCE} ({', '.join(old)}), so pawl cannot "
-            "verify that all members hold the same data.",
-            "Before the run, check that `etcdctl endpoint hashkv --cluster` prints equal hashes.",
-            warn=True,
-        )

@@ -1,0 +1,60 @@
+"""Upgrade an external etcd 3.4 cluster under the prober's load. Only `make test-full` runs this."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from faulty import Cluster, swaps
+from pawl_process import PawlRun
+from test_kubeadm import PROBES
+from version_results import assert_no_user_impact, record
+
+from pawl.lab.cluster import Lab
+from pawl.lab.versions import ETCD
+
+OLD, NEW = ETCD["3.4"], ETCD["3.5"]
+
+pytestmark = [
+    pytest.mark.alone,
+    pytest.mark.skipif(not shutil.which("micromamba"), reason="etcd 3.4 needs micromamba"),
+]
+
+
+def test_etcd_3_4_rolls_back_one_member_and_upgrades_without_user_impact(
+    lab_maker: Callable[..., Lab], tmp_path: Path
+) -> None:
+    cluster = Cluster(lab_maker("etcd34", etcd=OLD, etcd_members=3), tmp_path)
+    pawl = cluster.operator(probes=PROBES)
+    before, member_ids = pawl.whole(), cluster.member_ids()
+    all_old = dict.fromkeys(cluster.hosts(), OLD)
+    assert cluster.etcd_versions() == all_old
+
+    pawl.plan("--etcd", NEW)
+    first = swaps(pawl)[0]
+    run = PawlRun(pawl, hold=[f"after start {first}/"])
+    run.until_held()
+    run.process.send_signal(signal.SIGINT)  # the run stops after this member
+    run.go()
+    assert run.finish() == 130, run.said()
+    assert cluster.etcd_versions() == all_old | {first: NEW}
+    assert_no_user_impact(pawl.measured())
+    cluster.etcdctl(first, "put", "written-through-3.5", "yes")
+
+    pawl("rollback", "--yes")
+    assert cluster.etcd_versions() == all_old
+    assert cluster.etcdctl(first, "get", "written-through-3.5", "--print-value-only") == "yes"
+    assert_no_user_impact(pawl.measured())
+
+    pawl.plan("--etcd", NEW)
+    run = PawlRun(pawl)
+    assert run.finish() == 0, run.said()
+    after = pawl.whole()
+    assert {(m["version"], m["cluster_version"]) for m in after["members"]} == {(NEW, "3.5.0")}
+    assert cluster.member_ids() == member_ids
+    measured = pawl.measured()
+    assert_no_user_impact(measured)
+    record("etcd-3.4-3.5", "systemd", before, after, measured, "with a rollback of one member")
