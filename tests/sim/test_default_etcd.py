@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from harness import virtual
+from harness import drive, virtual
+from harness import planned as simulated_plan
 from msgspec.structs import replace
 
 from pawl.app.gitops import bundle
@@ -17,6 +18,8 @@ from pawl.compat.knowledge.rows import newest
 from pawl.compat.knowledge.store import shipped
 from pawl.model.errors import ArtifactError, ConfigError, Refused
 from pawl.model.plan import Plan
+from pawl.model.version import Minor, Version
+from pawl.rules.default_etcd import DEFAULT, required
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
@@ -145,3 +148,31 @@ def test_gitops_file_can_opt_out(entry: str, expected: str) -> None:
 def test_gitops_file_needs_a_version_besides_keep() -> None:
     with pytest.raises(ConfigError, match="names no version"):
         bundle.read('{"etcd": "keep"}', "versions.json")
+
+
+@pytest.mark.parametrize("minor", range(24, 37))
+def test_cluster_with_kubeadms_own_etcd_gets_a_plan_for_the_next_minor(minor: int) -> None:
+    source, target = (required(shipped(), DEFAULT, Minor(1, n)) for n in (minor, minor + 1))
+    assert source
+    assert target
+
+    async def make() -> Plan:
+        sim = cluster(f"1.{minor}.0", str(source))
+        return await compute(
+            Goal(kubernetes=f"1.{minor + 1}"), sim.config, sim.state(), known=KNOWN
+        )
+
+    final = Version.parse(run_virtual(make()).target.etcd or str(source))
+    assert final >= target
+    assert final.minor_line == target.minor_line
+
+
+@virtual
+async def test_run_of_several_minors_ends_with_the_default_etcd() -> None:
+    sim = cluster("1.31.4", "3.5.15")
+    made = await compute(Goal(kubernetes="1.34.3"), sim.config, sim.state(), known=KNOWN)
+    ended = await drive(
+        sim, simulated_plan(sim, made.target, releases={"1.32": "1.32.3", "1.33": "1.33.4"})
+    )
+    assert ended.outcome == "done", ended.why
+    assert {member.version for member in sim.state().members} == {"3.6.11"}
