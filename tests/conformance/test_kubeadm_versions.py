@@ -27,6 +27,7 @@ from pawl.model.settings.machines import HostConfig
 from pawl.model.settings.policy import TimeoutConfig
 from pawl.ports.hosts import Release
 from support_binaries import binaries
+from support_versions import NEW, OLD
 
 pytestmark = [
     pytest.mark.skipif(not Path(SSHD).exists(), reason="needs sshd"),
@@ -215,7 +216,7 @@ async def test_kubeadm_without_upgrade_phases_keeps_every_setting(
     assert not await rig.client.every(f"{CORE}/secrets", Json), "no bootstrap token"
 
 
-@pytest.mark.parametrize("version", ["1.36.0", "1.37.0"])
+@pytest.mark.parametrize("version", [OLD, NEW])
 async def test_images_are_listed_before_the_configuration_is_converted(
     rig: Rig, version: str
 ) -> None:

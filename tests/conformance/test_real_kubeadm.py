@@ -72,6 +72,24 @@ def test_flags_of_kubeadm_are_told_from_a_persons(
         assert by_hand(component, changed, config) == ("--v",)
 
 
+@pytest.mark.parametrize("version", ["1.24.3", "1.30.3"])
+def test_flags_of_an_old_kubeadm_are_not_reported_as_manual_edits(
+    version: str, tmp_path: Path
+) -> None:
+    kubeadm = binaries("kubeadm", version, tmp_path / "bin") / "kubeadm"
+    api = {"apiVersion": "kubeadm.k8s.io/v1beta3"}
+    cluster = {**api, "kind": "ClusterConfiguration", "kubernetesVersion": version}
+    (tmp_path / "config.yaml").write_text(yaml.safe_dump_all([{**THIS_MACHINE, **api}, cluster]))
+    for phase in (("control-plane", "all"), ("etcd", "local")):
+        argv = [kubeadm, "init", "phase", *phase, f"--rootfs={tmp_path}", "--config=/config.yaml"]
+        subprocess.run(argv, check=True, capture_output=True)
+    config = parsed(yaml.safe_dump(cluster))
+    assert config
+    for component in COMPONENTS:
+        text = (tmp_path / f"etc/kubernetes/manifests/{component}.yaml").read_text()
+        assert by_hand(component, Manifest(text, component).flags, config) == ()
+
+
 @pytest.mark.parametrize(("api", "version"), [("v1beta3", OLD), ("v1beta4", NEW)])
 def test_images_are_listed_with_the_edited_cluster_configuration(
     api: str, version: str, tmp_path: Path

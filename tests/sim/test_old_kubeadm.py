@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from harness import drive, planned, versions, virtual
 
-from pawl.model.actions import SwapNode
+from pawl.model.actions import SwapNode, UpgradeAddOns
 from pawl.model.errors import Refused
 from pawl.model.facts.add_ons import KUBE_PROXY, release_of
 from pawl.model.plan import Target
@@ -67,11 +67,16 @@ async def test_master_taint_is_removed_only_if_its_successor_is_present() -> Non
 
 
 @virtual
-async def test_frozen_registry_is_a_warning() -> None:
+async def test_frozen_registry_is_a_warning_and_later_rollbacks_do_not_use_it() -> None:
     cluster = old_cluster("1.24.3")
     cluster.world.add_ons[KUBE_PROXY].images = (("kube-proxy", "k8s.gcr.io/kube-proxy:v1.24.3"),)
-    findings = planned(cluster, Target(kubernetes="1.25.3")).findings
-    assert [f.refuses for f in findings if f.code == "PAWL-H033"] == [False]
+    plan = planned(cluster, Target(kubernetes="1.27.3"), releases=RELEASES)
+    assert [f.refuses for f in plan.findings if f.code == "PAWL-H033"] == [False]
+    upgrades = [s.action for s in plan.steps if isinstance(s.action, UpgradeAddOns)]
+    assert [upgrade.old[KUBE_PROXY][0][1] for upgrade in upgrades] == [
+        "k8s.gcr.io/kube-proxy:v1.24.3",
+        "registry.k8s.io/kube-proxy:v1.26.3",
+    ]
 
 
 @pytest.mark.parametrize("kubeadm", [True, False])

@@ -1,7 +1,7 @@
 """Tell which flags in static pods' manifests are not kubeadm's, by the configuration that it keeps.
 
 `kubeadm upgrade` writes manifests anew, and a control plane that joins gets new ones: both have
-only what stands there. Sources: kubeadm 1.32 to 1.37, `phases/controlplane/manifests.go` and
+only what stands there. Sources: kubeadm 1.24 to 1.37, `phases/controlplane/manifests.go` and
 `phases/etcd/local.go`; tests/conformance/test_real_kubeadm.py asks the real one.
 """
 

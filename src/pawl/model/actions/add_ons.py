@@ -44,6 +44,7 @@ class UpgradeAddOns(Action, frozen=True, kw_only=True, tag="upgrade-add-ons"):
         version."""
         for workload, old in self.old.items():
             new = add_ons.at_release(old, self.target) if workload == add_ons.KUBE_PROXY else ()
+            new = add_ons.as_kubeadm_names(new, self.target)
             state = add_ons.replaced(state, AddOn(workload=workload, images=new))
         return state
 

@@ -7,8 +7,17 @@ from typing import Literal
 from msgspec.structs import replace
 
 from pawl.model.facts.cluster import AddOn, ClusterState, Images
-from pawl.model.facts.images import image_of, version_of
+from pawl.model.facts.images import (
+    FROZEN_REGISTRY,
+    REGISTRY,
+    image_of,
+    in_registry,
+    registry_of,
+    version_of,
+)
 from pawl.model.settings.config import Config
+from pawl.model.version import Version
+from pawl.model.version_table import KUBEADM_NEW_REGISTRY_SINCE
 
 KubeadmName = Literal["kube-proxy", "coredns"]
 KUBE_PROXY = "kube-system/DaemonSet/kube-proxy"
@@ -40,6 +49,16 @@ def at_release(images: Images, release: str) -> Images:
     version."""
     (name, image), *others = images
     return ((name, image_of(image, release) if version_of(image) else image), *others)
+
+
+def as_kubeadm_names(images: Images, kubeadm: str) -> Images:
+    """Return the images with the frozen registry replaced, if this kubeadm version replaces it."""
+    if Version.parse(kubeadm) < KUBEADM_NEW_REGISTRY_SINCE:
+        return images
+    return tuple(
+        (name, in_registry(image, REGISTRY) if registry_of(image) == FROZEN_REGISTRY else image)
+        for name, image in images
+    )
 
 
 def replaced(state: ClusterState, add_on: AddOn) -> ClusterState:
