@@ -11,6 +11,7 @@ import hashlib
 import io
 import json
 import os
+import re
 import shutil
 import subprocess
 import tarfile
@@ -100,7 +101,11 @@ def closure(binary: Path) -> list[Path]:
         path = words[2] if "=>" in words else words[0]
         if path.startswith("/"):
             found.append(Path(path))
-    return found
+    # A position-independent binary without libraries needs the loader too, but ldd reports it as
+    # "statically linked". The loader's path directly follows the ELF program headers.
+    with binary.open("rb") as file:
+        loader = re.search(rb"/lib[\w/]*/ld-[\w.-]+", file.read(4096))
+    return list(dict.fromkeys([*found, Path(loader[0].decode())])) if loader else found
 
 
 def layer(files: dict[str, bytes]) -> bytes:

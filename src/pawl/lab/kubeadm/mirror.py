@@ -38,8 +38,8 @@ def build(cache: Path, fetch: Callable[[str, str], Artifact], lab: LabSpec, arch
     `fetch` returns the verified binaries of a component at a version. Raises `ArtifactError`.
     """
     artifacts = {key: fetch(*key) for key in required_artifacts(lab)}
-    makers = ("mirror.py", "packages.py", "registry.py")
-    inputs = [GOGC, PAUSE, *(Path(__file__).with_name(name).read_text() for name in makers)]
+    makers = ("mirror.py", "packages.py", "registry.py", "../archive.py")
+    inputs = [GOGC, PAUSE, *((Path(__file__).parent / name).read_text() for name in makers)]
     inputs += sorted(
         f"{a.version} {f.name} {f.sha256}" for a in artifacts.values() for f in a.files
     )

@@ -1,0 +1,26 @@
+"""A real Kubernetes binary starts with only the files that the lab puts into its image."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from pawl.lab.archive import closure
+from support_binaries import binaries
+from support_versions import OLD
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="chroot needs root")
+def test_scheduler_starts_in_its_image(tmp_path: Path) -> None:
+    """conda-forge's build needs the dynamic loader, although it uses no shared library."""
+    scheduler = binaries("kube-scheduler", OLD, tmp_path) / "kube-scheduler"
+    for file in closure(scheduler)[1:]:
+        copy = tmp_path / file.relative_to("/")
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, copy)
+    command = ["chroot", str(tmp_path), "/kube-scheduler", "--version"]
+    assert OLD in subprocess.run(command, capture_output=True, text=True, check=True).stdout
