@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from command_reference import leaves, reference
 from cyclopts import App, MissingArgumentError
+from support_matrix import REAL, support_page
 
 from pawl.cli.application import app
 from pawl.cli.command_list import COMMANDS
@@ -34,6 +35,23 @@ def test_every_command_is_documented(name: str) -> None:
 def test_the_page_of_commands_is_what_the_code_says() -> None:
     page = (ROOT / "docs" / "commands.md").read_text()
     assert page == reference(), "run `make pages`"
+
+
+def test_support_matrix_is_up_to_date() -> None:
+    assert (ROOT / "docs" / "support.md").read_text() == support_page(), "run `make pages`"
+
+
+@pytest.mark.parametrize(("failed", "real_cells"), [(0, 1), (1, 0)])
+def test_support_matrix_marks_only_recorded_clean_runs_as_real(
+    tmp_path: Path, failed: int, real_cells: int
+) -> None:
+    result: dict[str, object] = {"date": "2026-12-26", "layout": "kubespray", "note": ""}
+    result |= {"kubernetes": ["1.27.1", "1.28.2"], "etcd": ["3.5.9", "3.5.9"], "seconds": 61}
+    result |= {"control_planes": 3, "etcd_members": 3, "etcd_writes": 9, "lost_writes": 0}
+    result |= {"api_requests": 9, "failed_api_requests": failed}
+    (tmp_path / "run.json").write_bytes(msgspec.json.encode(result))
+    rows = [row for row in support_page(tmp_path).splitlines() if f"{REAL} | simulated" in row]
+    assert rows == [f"| 1.27 → 1.28 | simulated | {REAL} | simulated |"] * real_cells
 
 
 def test_the_completion_scripts_know_every_command_and_option() -> None:

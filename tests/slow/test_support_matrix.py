@@ -1,0 +1,77 @@
+"""Plan and run, in the simulator, every upgrade that docs/support.md lists as "simulated"."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+from support_matrix import Upgrade, simulated_upgrades
+
+from pawl.app.plan import Goal, plan
+from pawl.app.run import run
+from pawl.compat.knowledge.rows import newest
+from pawl.compat.knowledge.store import shipped
+from pawl.lab.kubeadm.kubespray import PROGRAMS
+from pawl.model.actions import Soak
+from pawl.model.settings.layout import LayoutConfig
+from pawl.model.settings.policy import PolicyConfig, SoakConfig
+from pawl.model.version import Minor, Version
+from pawl.rules import default_etcd, invariants
+from pawl.rules.versions import running
+from pawl.simulator.cluster import SimCluster
+from pawl.simulator.virtual import run_virtual
+
+POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
+NEWEST = newest(shipped().releases)
+OLD_ETCD = {"3.4": "3.4.23", "3.5": "3.5.3", "3.6": "3.6.4"}
+"""The source releases of etcd upgrades. The first two have no HashKV in their JSON gateway."""
+
+
+def cluster_with(layout: str, kubernetes: str, etcd: str) -> SimCluster:
+    cluster = SimCluster(
+        kubeadm=layout != "systemd",
+        kubernetes=kubernetes,
+        etcd_version=etcd,
+        workers=1,
+        policy=POLICY,
+        elections=None,
+    )
+    if layout == "kubespray":
+        for host in cluster.world.hosts.values():
+            host.pods = tuple(name for name in host.pods if name != "etcd")
+        kubespray = LayoutConfig(kind="kubeadm", programs=PROGRAMS)
+        cluster.config = replace(cluster.config, layout=kubespray)
+    return cluster
+
+
+async def upgrade_kubernetes(upgrade: Upgrade) -> None:
+    """Start from a minor's first release, with the etcd version that its kubeadm installs."""
+    etcd = default_etcd.required(shipped(), default_etcd.DEFAULT, upgrade.source)
+    cluster = cluster_with(upgrade.layout, f"{upgrade.source}.0", str(etcd))
+    target = str(NEWEST[upgrade.target])
+    soaks = await plan_and_run(cluster, Goal(kubernetes=target))
+    versions = running(cluster.state())
+    del versions["etcd"]
+    assert set(versions.values()) == {(target,)}
+    assert soaks.count("control-plane") == upgrade.target - upgrade.source
+
+
+async def upgrade_etcd(upgrade: Upgrade) -> None:
+    kubernetes = "1.24.0" if upgrade.source < Minor(3, 6) else "1.34.0"
+    cluster = cluster_with(upgrade.layout, kubernetes, OLD_ETCD[str(upgrade.source)])
+    await plan_and_run(cluster, Goal(etcd=str(NEWEST[upgrade.target])))
+    assert [Version.parse(v) for v in running(cluster.state())["etcd"]] == [NEWEST[upgrade.target]]
+
+
+async def plan_and_run(cluster: SimCluster, goal: Goal) -> list[str]:
+    """Run the upgrade to its end, and return the names of the plan's soaks."""
+    session = cluster.session()
+    made = await plan(session, goal, without=("changelog",))
+    result = await run(session, made.digest, wait=False)
+    assert (result.done, cluster.world.violations) == (True, []), result.ended
+    assert invariants.violations(cluster.state()) == ()
+    return [step.action.gate for step in made.steps if isinstance(step.action, Soak)]
+
+
+@pytest.mark.parametrize("upgrade", simulated_upgrades(), ids=lambda u: "-".join(map(str, u)))
+def test_simulated_upgrade_is_planned_and_completes(upgrade: Upgrade) -> None:
+    run_virtual(upgrade_etcd(upgrade) if upgrade.project == "etcd" else upgrade_kubernetes(upgrade))

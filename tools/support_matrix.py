@@ -1,0 +1,174 @@
+"""Generate docs/support.md, the matrix of supported upgrades.
+
+An upgrade is "simulated" only if `simulated_upgrades` lists it, because
+tests/slow/test_support_matrix.py plans and runs each entry of that list. It is "tested on a real
+cluster" only if a lab test has recorded a result in tests/lab/results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from pawl.compat.knowledge.rows import newest
+from pawl.compat.knowledge.store import shipped
+from pawl.model.version import Minor
+from pawl.model.version_table import EMULATION_FLOOR, OLDEST_SUPPORTED
+
+RESULTS = Path(__file__).resolve().parents[1] / "tests/lab/results"
+LAYOUTS = ("kubeadm", "kubespray", "systemd")
+REAL, SIMULATED, UNSUPPORTED = "**tested on a real cluster**", "simulated", "unsupported"
+
+
+class Upgrade(NamedTuple):
+    """One cell of the matrix. `project` is "kubernetes" or "etcd"; equal minors mean a patch."""
+
+    project: str
+    source: Minor
+    target: Minor
+    layout: str
+
+
+class Result(msgspec.Struct, forbid_unknown_fields=True):
+    """A file that tests/lab/version_results.py wrote. Version pairs are (before, after)."""
+
+    date: str
+    layout: str
+    kubernetes: tuple[str, str]
+    etcd: tuple[str, str]
+    control_planes: int
+    etcd_members: int
+    seconds: int
+    api_requests: int
+    failed_api_requests: int
+    etcd_writes: int
+    lost_writes: int
+    note: str
+
+    def upgrades(self) -> set[Upgrade]:
+        """Return the cells that this run has tested."""
+        pairs = {"kubernetes": self.kubernetes, "etcd": self.etcd}
+        return {
+            Upgrade(project, Minor.parse(before), Minor.parse(after), self.layout)
+            for project, (before, after) in pairs.items()
+            if before != after
+        }
+
+
+def minors(project: str) -> list[Minor]:
+    """Return the supported minor versions of "kubernetes" or "etcd", oldest first."""
+    oldest = OLDEST_SUPPORTED if project == "kubernetes" else Minor(3, 4)
+    return sorted(m for m in newest(shipped().releases) if m.major == oldest.major and m >= oldest)
+
+
+def simulated_upgrades() -> list[Upgrade]:
+    """Return every upgrade that the simulator test plans and runs."""
+    kubernetes, etcd = minors("kubernetes"), minors("etcd")
+    several = [(kubernetes[0], kubernetes[3]), (EMULATION_FLOOR, EMULATION_FLOOR + 3)]
+    patches = [(minor, minor) for minor in (kubernetes[0], EMULATION_FLOOR, kubernetes[-1])]
+    pairs = {
+        "kubernetes": [*pairwise(kubernetes), *patches, *several, (kubernetes[0], kubernetes[-1])],
+        "etcd": [*pairwise(etcd), (etcd[1], etcd[1]), (etcd[0], etcd[-1])],
+    }
+    return [
+        Upgrade(project, source, target, layout)
+        for project in pairs
+        for source, target in pairs[project]
+        for layout in LAYOUTS
+    ]
+
+
+def support_page(directory: Path = RESULTS) -> str:
+    """Return the Markdown of docs/support.md for the lab results in `directory`."""
+    files = sorted(directory.glob("*.json"))
+    results = [msgspec.json.decode(file.read_bytes(), type=Result) for file in files]
+    status = dict.fromkeys(simulated_upgrades(), SIMULATED)
+    passed = (r for r in results if r.failed_api_requests == r.lost_writes == 0)
+    status |= {upgrade: REAL for result in passed for upgrade in result.upgrades()}
+    return _PAGE.format(
+        kubernetes=_matrix("kubernetes", status),
+        etcd=_matrix("etcd", status),
+        results=_results(results),
+        first_emulating=EMULATION_FLOOR + 1,
+    )
+
+
+def _matrix(project: str, status: dict[Upgrade, str]) -> str:
+    """Return the table of one project: single minors, then patches, then several minors."""
+    pairs = {(u.source, u.target) for u in status if u.project == project}
+    known = minors(project)
+    rows = [[f"from versions before {known[0]}", *[UNSUPPORTED] * len(LAYOUTS)]]
+    for source, target in sorted(pairs, key=lambda p: (p[1] - p[0] != 1, p[1] != p[0], p)):
+        name = f"{source} → {target}" if source != target else f"{source}, patch release"
+        name += " in one plan" if target - source > 1 else ""
+        cells = (status.get(Upgrade(project, source, target, x), "not tested") for x in LAYOUTS)
+        rows.append([name, *cells])
+    rows.append([f"to versions after {known[-1]}", *[UNSUPPORTED] * len(LAYOUTS)])
+    return _table(["Upgrade", *LAYOUTS], rows)
+
+
+def _results(results: Sequence[Result]) -> str:
+    header = ["Layout", "Kubernetes", "etcd", "API servers, etcd members", "Duration"]
+    header += ["Failed API requests", "Lost etcd writes", "Date"]
+    rows = (
+        [
+            f"{r.layout} ({r.note})" if r.note else r.layout,
+            *(" → ".join(dict.fromkeys(pair)) for pair in (r.kubernetes, r.etcd)),
+            f"{r.control_planes}, {r.etcd_members}",
+            f"{r.seconds // 60} min {r.seconds % 60} s",
+            f"{r.failed_api_requests} of {r.api_requests:,}",
+            f"{r.lost_writes} of {r.etcd_writes:,}",
+            r.date,
+        ]
+        for r in results
+    )
+    return _table(header, rows)
+
+
+def _table(header: list[str], rows: Iterable[list[str]]) -> str:
+    return "\n".join(f"| {' | '.join(row)} |" for row in (header, ["---"] * len(header), *rows))
+
+
+_PAGE = """\
+# Supported versions
+
+<!-- `make pages` generates this page with tools/support_matrix.py. Do not edit it. -->
+
+| Status | Meaning |
+| --- | --- |
+| **tested on a real cluster** | A [lab](lab.md) cluster completed the upgrade under load, with no \
+lost etcd writes and no failed API requests ([results](#results-on-real-clusters)). |
+| simulated | A test plans and runs the upgrade in pawl's simulator. This checks the order of \
+steps, quorum and version skew. It runs no real binaries and no host scripts. |
+| unsupported | The upgrade is neither tested nor simulated. For a newer version, see \
+[untested minor versions](release-data.md#untested-minor-versions). |
+
+pawl also plans the patch upgrades and multi-minor upgrades that the tables do not list, if both \
+versions are within the supported range.
+
+## Kubernetes
+
+For targets from {first_emulating} on, the API servers emulate the old minor version first and can \
+be rolled back safely. Earlier targets use a \
+[canary API server](plan.md#upgrades-without-emulation), whose rollback is best effort.
+
+{kubernetes}
+
+## etcd
+
+The columns are the cluster's layout. etcd runs as a static pod with kubeadm, and as a systemd \
+unit otherwise.
+
+{etcd}
+
+## Results on real clusters
+
+All machines of a lab cluster share one host, and the tests shorten the soaks to a few seconds. To \
+record a result, run `make test-full` with `PAWL_RECORD_RESULTS=1`, and then `make pages`.
+
+{results}
+"""
