@@ -625,3 +625,14 @@ async def test_control_plane_is_back_in_service_when_its_package_cannot_be_insta
     assert (ended.outcome, "dpkg could not" in ended.why) == ("failed", True), ended.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
     assert {b.admin for b in cluster.state().balancer} == {"ready"}
+
+
+@virtual
+async def test_etcd_patch_is_staged_once_if_the_api_servers_are_already_upgraded() -> None:
+    """The patch cannot share the API servers' restart then, and gets steps of its own."""
+    cluster = SimCluster(kubeadm=True, etcd_version="3.6.8", elections=None, workers=1)
+    alone = planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
+    assert (await drive(cluster, alone, run="run-0")).outcome == "done"
+    ids = [step.id for step in planned(cluster, UP).steps]
+    assert "etcd/3.6.14/stage/cp-1" in ids
+    assert len(ids) == len(set(ids))

@@ -72,6 +72,10 @@ GOLDEN: dict[str, tuple[Callable[[], SimCluster], Target]] = {
     "kubernetes alone": (of(), Target(kubernetes="1.37.0")),
     "no emulation": (of(), Target(kubernetes="1.37.0", two_step=False)),
     "canary": (of(kubernetes="1.24.0", workers=1), Target(kubernetes="1.25.0")),
+    "canary, kubeadm": (
+        of(kubeadm=True, kubernetes="1.24.0", workers=1),
+        Target(kubernetes="1.25.0", etcd="3.5.34"),
+    ),
     "canary, one control plane": (
         of(kubernetes="1.30.0", etcd=1, control_planes=1, workers=1),
         Target(kubernetes="1.31.0"),

@@ -20,6 +20,8 @@ from pawl.rules.versions import running
 from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
+pytestmark = pytest.mark.full
+
 POLICY = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
 NEWEST = newest(shipped().releases)
 OLD_ETCD = {"3.4": "3.4.23", "3.5": "3.5.3", "3.6": "3.6.4"}

@@ -40,7 +40,7 @@ from pawl.model.facts.effective_version import effective
 from pawl.model.version import Minor, Version
 from pawl.planning.api_stops import API_SERVER, disruption
 from pawl.planning.backups import back_up, point_of_no_return
-from pawl.planning.control_plane_nodes import finish_with_kubelet, shares_restart
+from pawl.planning.control_plane_nodes import emulates, finish_with_kubelet, shares_restart
 from pawl.planning.draft import BEFORE_A_STOP, Draft
 from pawl.planning.kubeadm import plan_config_update
 from pawl.rules import canary, renewal, skew
@@ -159,7 +159,7 @@ def _beside(state: ClusterState, host: str) -> list[str]:
 def _needs_canary(draft: Draft, target: Version, versions: list[Version]) -> bool:
     """Return whether this is a minor upgrade without emulation that is not past its canary."""
     new = target.minor_line
-    if draft.target.two_step and skew.can_emulate(target, Minor(new.major, new.minor - 1)):
+    if emulates(draft.target, target):
         return False
     return max(versions).minor_line < new or canary.canary_host(draft.state, new) is not None
 

@@ -25,11 +25,17 @@ from pawl.model.facts.cluster import (
     Controller,
     Node,
 )
-from pawl.model.version import Version
+from pawl.model.plan import Target
+from pawl.model.version import Minor, Version
 from pawl.planning.draft import Draft
 from pawl.planning.nodes import disruption, kubeadm_writes
 from pawl.rules import skew
 from pawl.rules.versions import version_of
+
+
+def emulates(wish: Target, hop: Version) -> bool:
+    """Return whether the API servers emulate their predecessor first in the upgrade to `hop`."""
+    return wish.two_step and skew.can_emulate(hop, Minor(hop.major, hop.minor - 1))
 
 
 def shares_restart(draft: Draft, host: str, target: Version) -> Node | None:
@@ -38,7 +44,7 @@ def shares_restart(draft: Draft, host: str, target: Version) -> Node | None:
     state, wish = draft.state, draft.target
     node = next((n for n in state.nodes if (n.host or n.name) == host), None)
     now = version_of("kubelet", node, state) if node else None
-    last_hop = wish.two_step and target == Version.parse(wish.kubernetes)
+    last_hop = emulates(wish, target) and target == Version.parse(wish.kubernetes)
     wanted = draft.wants("nodes") and wish.pool in ("", CONTROL_PLANE_POOL) and last_hop
     asking = ("kubelet", *(c.component for c in _controllers(host, state)))
     return (

@@ -171,7 +171,8 @@ def _stage(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
 
 
 def _stage_and_back_up(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
-    if draft.target.etcd_strategy == "in-place":
+    already_staged = draft.etcd_with_kubelets == target
+    if draft.target.etcd_strategy == "in-place" and not already_staged:
         _stage(draft, todo, target)
     back_up(
         draft,
