@@ -1,1 +1,2 @@
-"""Many clusters as one campaign: waves, caps, windows, and the calendar that follows from them."""
+"""Schedule a rollout across many clusters, using waves, concurrency limits and maintenance
+windows."""

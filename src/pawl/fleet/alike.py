@@ -1,5 +1,5 @@
-"""Plans of many clusters, put together where they do the same: who approves a wave reads each kind
-of plan once, and what sets the others apart."""
+"""Group the equivalent plans of many clusters, so that the approver of a wave reviews each kind of
+plan once and sees how the groups differ."""
 
 from __future__ import annotations
 
@@ -13,8 +13,14 @@ from pawl.planning.render import installs, own_pace, what
 
 
 class Group(msgspec.Struct, frozen=True, kw_only=True):
-    """Plans that lead to the same in the same way. `also`: what they have and those of the largest
-    group have not; `lacks`: what those have."""
+    """Plans that reach the same target versions in the same way.
+
+    Attributes:
+        goal: A description of the target versions.
+        plans: The plans in the group.
+        also: Traits that these plans have and the largest group does not.
+        lacks: Traits that the largest group has and these plans do not.
+    """
 
     goal: str
     plans: tuple[Plan, ...]
@@ -23,30 +29,32 @@ class Group(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def groups(plans: Sequence[Plan]) -> tuple[Group, ...]:
-    """Return the plans in groups that are alike, the largest first. Names and numbers of machines
-    and workloads count for nothing: every cluster has its own."""
-    found = defaultdict[tuple[str, frozenset[str]], list[Plan]](list)
+    """Group equivalent plans, largest group first.
+
+    The names and counts of hosts and workloads are ignored, because they differ in every cluster.
+    """
+    by_traits = defaultdict[tuple[str, frozenset[str]], list[Plan]](list)
     for plan in plans:
-        found[what(plan), frozenset(_traits(plan))].append(plan)
-    largest = sorted(found.items(), key=lambda group: -len(group[1]))
-    usual = largest[0][0][1] if largest else frozenset()
+        by_traits[what(plan), frozenset(_traits(plan))].append(plan)
+    by_size = sorted(by_traits.items(), key=lambda group: -len(group[1]))
+    baseline = by_size[0][0][1] if by_size else frozenset()
     return tuple(
         Group(
             goal=goal,
-            plans=tuple(alike),
-            also=tuple(sorted(traits - usual)),
-            lacks=tuple(sorted(usual - traits)),
+            plans=tuple(similar),
+            also=tuple(sorted(traits - baseline)),
+            lacks=tuple(sorted(baseline - traits)),
         )
-        for (goal, traits), alike in largest
+        for (goal, traits), similar in by_size
     )
 
 
 def _traits(plan: Plan) -> Iterator[str]:
-    """Yield what an approval of the plan is about, in a few words each."""
+    """Yield a short description of each property of a plan that matters to an approver."""
     for step in plan.steps:
         yield step.action.kind
         if step.approval:
-            yield f"a stop at {step.approval}"
+            yield f"an approval for {step.approval}"
     for finding in plan.findings:
         yield f"{finding.code} (waived)" if finding.waived else finding.code
     for note in plan.notes:
@@ -54,11 +62,11 @@ def _traits(plan: Plan) -> Iterator[str]:
             yield f"release note {note.item.id}"
     for change in plan.temporary_changes:
         yield f"{change.what} while pods move"
-    for left in plan.left_out:
-        yield f"{left.what} not looked at"
-    for more in plan.graceful_stops.values():
-        yield f"kube-apiserver's manifest gets {more}"
+    for omission in plan.left_out:
+        yield f"{omission.what} not checked"
+    for flags in plan.graceful_stops.values():
+        yield f"kube-apiserver's manifest gets {flags}"
     if plan.api_away:
-        yield "a time without the API"
-    yield from (f"pace {own}" for own in own_pace(plan))
+        yield "API downtime"
+    yield from (f"pace {setting}" for setting in own_pace(plan))
     yield from installs(plan)

@@ -1,4 +1,5 @@
-"""The calendar of a campaign: `decide`, asked ahead as if all went as predicted."""
+"""Predict the calendar of a fleet rollout by simulating the scheduler with the predicted run
+durations."""
 
 from __future__ import annotations
 
@@ -13,8 +14,11 @@ from pawl.model.settings.fleet import Wave
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """When one cluster begins and is done (Unix time); None, and why, for one that never does.
-    `skipped`: why fleet.yaml passes over it."""
+    """The predicted start and end of one cluster's upgrade, in Unix time.
+
+    If the upgrade cannot start or finish, the time is None and `why` gives the reason. `skipped` is
+    the reason why fleet.yaml skips the cluster.
+    """
 
     cluster: str
     wave: str
@@ -27,31 +31,36 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def calendar(waves: Sequence[Wave], members: Sequence[Member], now: float) -> tuple[Entry, ...]:
-    """Return when each cluster begins and is done, in that order. What is at work is taken to end
-    as predicted, and a person to do at once what is missing."""
+    """Return the predicted start and end of each cluster's upgrade, ordered by start time.
+
+    The prediction assumes that active runs end on time and that operators provide missing plans and
+    approvals immediately.
+    """
     state = {m.name: msgspec.structs.replace(m, missing="", landed=None) for m in members}
     for member in members:
-        if member.at_work:  # its end does not lie behind, whatever was predicted
+        if member.at_work:  # An overdue run cannot end in the past.
             state[member.name] = msgspec.structs.replace(
                 state[member.name], ends=max(_end(member), now + 1.0)
             )
     at = now
-    answers = decide(waves, tuple(state.values()), at)
-    while answers:
-        for name, answer in answers.items():
-            if isinstance(answer, Begin):
+    decisions = decide(waves, tuple(state.values()), at)
+    while decisions:
+        for name, decision in decisions.items():
+            if isinstance(decision, Begin):
                 state[name] = msgspec.structs.replace(state[name], begun=at)
         ends = [_end(m) for m in state.values() if m.at_work]
-        opens = [a.until for a in answers.values() if isinstance(a, Wait) and a.until is not None]
-        coming = [t for t in (*ends, *opens) if t > at]
-        if not coming:
+        retry_times = [
+            a.until for a in decisions.values() if isinstance(a, Wait) and a.until is not None
+        ]
+        upcoming = [t for t in (*ends, *retry_times) if t > at]
+        if not upcoming:
             break
-        at = min(coming)
+        at = min(upcoming)
         for member in state.values():
             if member.at_work and _end(member) <= at:
                 state[member.name] = msgspec.structs.replace(member, done=_end(member))
-        answers = decide(waves, tuple(state.values()), at)
-    never = {n: a.why for n, a in answers.items() if isinstance(a, Wait)}
+        decisions = decide(waves, tuple(state.values()), at)
+    blocked = {n: a.why for n, a in decisions.items() if isinstance(a, Wait)}
     entries = (
         Entry(
             cluster=m.name,
@@ -60,7 +69,7 @@ def calendar(waves: Sequence[Wave], members: Sequence[Member], now: float) -> tu
             done=m.done if m.done is not None or m.begun is None or m.failed else _end(m),
             zone=m.schedule.zone,
             guessed=m.guessed,
-            why="" if m.skipped else m.failed or never.get(m.name, ""),
+            why="" if m.skipped else m.failed or blocked.get(m.name, ""),
             skipped=m.skipped,
         )
         for m in state.values()
@@ -73,7 +82,7 @@ def _end(member: Member) -> float:
 
 
 def ics(entries: Sequence[Entry], now: float) -> str:
-    """Return the calendar as iCalendar, an event for each cluster still to come."""
+    """Return the calendar in iCalendar format, with one event per upcoming or active upgrade."""
     return icalendar(
         "fleet",
         (

@@ -1,12 +1,13 @@
-"""Which clusters of a campaign may begin now, and why and until when the others wait.
+"""The fleet scheduler: decide which clusters may start upgrading, and why the others must wait.
 
-Pure as `pawl.rules.decide`, and asked for every cluster at once. What always holds:
+Like `pawl.rules.decide`, the scheduler is a pure function. It evaluates all clusters at once and
+guarantees the following:
 
-  - no more clusters of a wave are at work than its cap, whoever runs them or resumes them
-  - nothing begins that is predicted not to end in an opening of its windows
-  - a wave begins when the one before has landed, has soaked, and nothing measured speaks against it
-  - a cluster that failed holds its own wave, and those that come after it, and no other
-  - one that fleet.yaml skips begins nothing and holds nobody
+- The active runs in a wave never exceed its concurrency limit, whoever starts or resumes them.
+- A run starts only if it is predicted to fit into the cluster's maintenance windows.
+- A wave starts only after the previous wave has completed and soaked without promotion blockers.
+- A failed cluster blocks its own wave and the waves that follow it, but no others.
+- A cluster that fleet.yaml skips neither starts nor blocks other clusters.
 """
 
 from __future__ import annotations
@@ -24,19 +25,28 @@ from pawl.rules import hours
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):
-    """One cluster of a campaign. `seconds` is how long its run is predicted to take, `guessed`
-    whether that is only what others take; `begun` and `done` are Unix times, None for not yet.
-    `ends`: when a run that waits for its next window is done by prediction, 0 of any other.
+    """The scheduler's view of one cluster in a fleet rollout.
 
-    `failed` says why it stopped, `against` what was measured that speaks against going on,
-    `missing` what a person must do before it can begin, `skipped` why fleet.yaml passes over it.
-    `schedule` has its windows and freezes, and those of the fleet. `first`: others of its wave
-    learn from it, and wait. `to`: the releases that its plan leads to, by product, and `came_from`
-    those that it had.
-
-    `unfinished`: its run has begun and is not over, so anybody may resume it where it has stopped.
-
-    `landed`: how it stands by its last run, while nobody has approved its next plan."""
+    Attributes:
+        name: The name of the cluster.
+        wave: The name of the cluster's wave.
+        seconds: The predicted duration of the run.
+        schedule: The maintenance windows and freezes of the cluster and the fleet.
+        guessed: Whether the duration is estimated from other clusters instead of a plan.
+        first: Whether this is a canary cluster, for which the rest of its wave waits.
+        begun: Unix time when the run started, or None.
+        done: Unix time when the run completed, or None.
+        ends: The predicted end of a run that is waiting for its next window, otherwise 0.
+        unfinished: Whether the run has started and not ended, so that it can be resumed at any
+            time.
+        failed: The reason why the run stopped, or "".
+        against: The measured problems that block promotion to the next wave, or "".
+        missing: The operator action that is required before the run can start, or "".
+        skipped: The reason why fleet.yaml skips the cluster, or "".
+        to: The target version of each component.
+        came_from: The version of each component before the upgrade.
+        landed: The state after the previous run, as long as the next plan is unapproved.
+    """
 
     name: str
     wave: str
@@ -62,13 +72,17 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Begin(msgspec.Struct, frozen=True, tag="begin"):
-    """It may begin now."""
+    """The scheduler's decision that a cluster's upgrade may start now."""
 
-    why: str = "It may begin now."
+    why: str = "Ready to start."
 
 
 class Wait(msgspec.Struct, frozen=True, tag="wait"):
-    """It waits; `until` is when to ask again (Unix time), None when others or a person end it."""
+    """The scheduler's decision that a cluster must wait.
+
+    `until` is the Unix time at which to decide again, or None if the wait depends on other clusters
+    or on an operator.
+    """
 
     why: str
     until: float | None = None
@@ -76,53 +90,60 @@ class Wait(msgspec.Struct, frozen=True, tag="wait"):
 
 Answer = Begin | Wait
 SOON = 8 * 86_400.0
-"""Seconds for which a wave waits for the window of one that goes first: a week's."""
+"""The longest time in seconds that a wave waits for a canary cluster's maintenance window. This
+covers a weekly window."""
 
 
 def decide(waves: Sequence[Wave], members: Sequence[Member], now: float) -> dict[str, Answer]:
-    """Return an answer for each cluster that has not begun, by its name."""
-    found: dict[str, Answer] = {
+    """Return the decision to start or wait for each cluster that has not started, by cluster
+    name."""
+    decisions: dict[str, Answer] = {
         m.name: Wait(m.skipped) for m in members if m.skipped and m.begun is None
     }
-    at_work = [m for m in members if m.at_work]
+    active = [m for m in members if m.at_work]
     members = [m for m in members if not m.skipped]
-    of = {w.name: [m.landed or m for m in members if m.wave == w.name] for w in waves}
+    by_wave = {w.name: [m.landed or m for m in members if m.wave == w.name] for w in waves}
     for index, wave in enumerate(waves):
         waiting = [m for m in members if m.wave == wave.name and m.begun is None]
         if not waiting:
             continue
-        before = _predecessor(wave, waves[:index], of)
-        held = _before(before, of, now) or _within(wave, of[wave.name])
-        landed = {} if held or before is None else _landed(of[before.name])
-        firsts = [m for m in members if m.wave == wave.name and m.first and m.done is None]
+        previous_wave = _predecessor(wave, waves[:index], by_wave)
+        wave_blocker = _before(previous_wave, by_wave, now) or _within(wave, by_wave[wave.name])
+        verified = (
+            {} if wave_blocker or previous_wave is None else _landed(by_wave[previous_wave.name])
+        )
+        canaries = [m for m in members if m.wave == wave.name and m.first and m.done is None]
         stopped = [m.name for m in members if m.wave == wave.name and m.failed and m.unfinished]
-        ahead = [*(m.name for m in at_work if m.wave == wave.name), *stopped]
+        occupying = [*(m.name for m in active if m.wave == wave.name), *stopped]
         for member in sorted(waiting, key=lambda m: not m.first):
-            answer = held or _follows(member, landed)
-            answer = answer or _learns(member, firsts) or _fits(member, now)
-            if answer is None and len(ahead) >= wave.cap:
-                answer = _full(wave, ahead, stopped)
-            elif answer is None:
-                ahead.append(member.name)
-            found[member.name] = answer or Begin()
-    return found
+            decision = wave_blocker or _follows(member, verified)
+            decision = decision or _learns(member, canaries) or _fits(member, now)
+            if decision is None and len(occupying) >= wave.cap:
+                decision = _full(wave, occupying, stopped)
+            elif decision is None:
+                occupying.append(member.name)
+            decisions[member.name] = decision or Begin()
+    return decisions
 
 
 def _full(wave: Wave, ahead: Sequence[str], stopped: Sequence[str]) -> Wait:
-    """Return that the wave has no place left. One that has stopped half way keeps its own, for
-    `pawl resume` asks no campaign."""
-    most = f"{counted(wave.cap, 'cluster')} of {wave.name}"
-    why = f"At most {most} may be at work at once: now {some(ahead)}."
+    """Return the decision to wait because a wave has reached its concurrency limit.
+
+    A run that stopped partway still counts toward the limit, because `pawl resume` bypasses the
+    scheduler.
+    """
+    limit = f"{counted(wave.cap, 'cluster')} of {wave.name}"
+    why = f"At most {limit} may be upgraded at once; in progress: {some(ahead)}."
     if stopped:
-        why += f" {stopped[0]} has stopped, and keeps its place until its run is done or aborted."
+        why += f" {stopped[0]} has stopped, and counts until its run is completed or aborted."
     return Wait(why)
 
 
 def _predecessor(
     wave: Wave, earlier: Sequence[Wave], of: Mapping[str, Sequence[Member]]
 ) -> Wave | None:
-    """Return the wave that must have landed before; one without clusters has shown nothing, so then
-    it is the one before that."""
+    """Return the wave that must complete before this wave starts, skipping waves without
+    clusters."""
     name = wave.after or (earlier[-1].name if earlier else "")
     index = next((i for i, w in enumerate(earlier) if w.name == name), None)
     if index is None or of[name]:
@@ -131,77 +152,88 @@ def _predecessor(
 
 
 def _before(before: Wave | None, of: Mapping[str, Sequence[Member]], now: float) -> Wait | None:
-    """Return why a wave has not opened: its predecessor must have landed, soaked and measured
-    well."""
+    """Return a decision to wait unless the previous wave has completed and soaked without promotion
+    blockers."""
     if before is None:
         return None
     name, members = before.name, of[before.name]
     failed = [m for m in members if m.failed]
     if len(failed) > before.failures:
         return Wait(f"{failed[0].name} of {name} has stopped: {failed[0].failed}")
-    left = [m for m in members if m.done is None and not m.failed]
-    if left:
-        many = f"{counted(len(left), 'cluster')} of {name} come before, {left[0].name} first."
-        return Wait(f"{many} {left[0].missing}".rstrip())
-    if against := next((m for m in members if m.against), None):
-        return Wait(f"{against.name} of {name} speaks against it: {against.against}")
-    landed = [m.done for m in members if m.done is not None]
-    if not landed:  # failures that it bears show nothing
+    pending = [m for m in members if m.done is None and not m.failed]
+    if pending:
+        message = (
+            f"Waiting for {counted(len(pending), 'cluster')} of {name}, {pending[0].name} first."
+        )
+        return Wait(f"{message} {pending[0].missing}".rstrip())
+    if blocked := next((m for m in members if m.against), None):
+        return Wait(f"{blocked.name} of {name} blocks promotion: {blocked.against}")
+    completion_times = [m.done for m in members if m.done is not None]
+    if not completion_times:  # Tolerated failures do not validate the upgrade.
         stopped = f"{failed[0].name} has stopped: {failed[0].failed}"
-        return Wait(f"No cluster of {name} has landed; {stopped}")
-    rested = max(landed) + before.soak
-    if now < rested:
-        return Wait(f"{name} is watched for {duration(rested - now)} more.", rested)
+        return Wait(f"No cluster of {name} has completed the upgrade; {stopped}")
+    soak_end = max(completion_times) + before.soak
+    if now < soak_end:
+        return Wait(f"{name} is soaking for another {duration(soak_end - now)}.", soak_end)
     return None
 
 
 def _landed(before: Sequence[Member]) -> dict[tuple[str, str], Member]:
-    """Return each release that has landed in a wave, with a cluster that has it."""
+    """Map each (component, version) on the successfully upgraded clusters to one cluster that runs
+    it."""
     done = [m for m in before if m.done is not None]
     return {release: m for m in done for release in {**m.came_from, **m.to}.items()}
 
 
 def _follows(member: Member, landed: Mapping[tuple[str, str], Member]) -> Wait | None:
-    """Return that the wave before has not shown these releases: it landed in a campaign before."""
-    for (product, theirs), other in landed.items():
-        mine = member.to.get(product, theirs)
-        if mine != theirs and Version.parse(theirs) < Version.parse(mine):
+    """Return a decision to wait if a cluster's plan targets a newer version than the preceding
+    clusters run.
+
+    This happens when the last upgrade of those clusters was part of an earlier rollout.
+    """
+    for (product, verified_version), other in landed.items():
+        target = member.to.get(product, verified_version)
+        if target != verified_version and Version.parse(verified_version) < Version.parse(target):
             return Wait(
-                f"{other.name} of {other.wave} has landed {product} {theirs}, and this plan leads "
-                f"to {mine}: that one goes there first."
+                f"{other.name} of {other.wave} runs {product} {verified_version}, but this plan targets "
+                f"{target}. Upgrade that cluster first."
             )
     return None
 
 
 def _within(wave: Wave, members: Sequence[Member]) -> Wait | None:
-    """Return why nothing more of the wave begins: it bears no more failures."""
+    """Return a decision to wait if more clusters in the wave have failed than the wave
+    tolerates."""
     failed = [m for m in members if m.failed]
     if len(failed) <= wave.failures:
         return None
-    return Wait(f"{failed[0].name} has stopped, and holds {wave.name}: {failed[0].failed}")
+    return Wait(f"{failed[0].name} has stopped and blocks {wave.name}: {failed[0].failed}")
 
 
 def _learns(member: Member, firsts: Sequence[Member]) -> Wait | None:
-    """Return that others go first, from which this one learns."""
-    left = (m for m in firsts if not m.landed or _follows(member, _landed([m.landed])))
-    if member.first or (first := next(left, None)) is None:
+    """Return a decision to wait if a canary cluster in the same wave must be upgraded first."""
+    pending = (m for m in firsts if not m.landed or _follows(member, _landed([m.landed])))
+    if member.first or (first := next(pending, None)) is None:
         return None
-    why = f"{first.name} goes first: what it shows counts for the rest of its wave."
+    why = f"{first.name} is a canary for this wave and must be upgraded first."
     return Wait(f"{why} {first.missing}".rstrip())
 
 
 def may_go_first(member: Member, others: Sequence[Member], now: float) -> bool:
-    """Return whether others of its wave may wait for what this one shows: it has not stopped, can
-    begin within `SOON` once it is approved, and has not landed releases older than theirs."""
+    """Return whether a cluster can be a canary for its wave.
+
+    The cluster must not have failed, must be able to start within `SOON` seconds of approval, and
+    must not have completed an upgrade to older versions than the other clusters target.
+    """
     if member.begun is None:
-        held = _fits(msgspec.structs.replace(member, missing=""), now)
-        return held is None or (held.until is not None and held.until <= now + SOON)
-    landed = _landed([member])
-    return not member.failed and not any(_follows(m, landed) for m in others if m.begun is None)
+        blocker = _fits(msgspec.structs.replace(member, missing=""), now)
+        return blocker is None or (blocker.until is not None and blocker.until <= now + SOON)
+    verified = _landed([member])
+    return not member.failed and not any(_follows(m, verified) for m in others if m.begun is None)
 
 
 def _fits(member: Member, now: float) -> Wait | None:
-    """Return why this cluster itself must not begin now; None when it may."""
+    """Return a decision to wait if the cluster needs operator action or a maintenance window."""
     if member.missing:
         return Wait(member.missing)
     held = hours.held(member.schedule, member.seconds, now)

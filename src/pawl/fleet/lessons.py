@@ -1,4 +1,4 @@
-"""Which clusters of a wave go first: the fewest that together use what all of it uses."""
+"""Select the canary clusters of a wave: a small set that covers the features of all its plans."""
 
 from __future__ import annotations
 
@@ -8,23 +8,25 @@ from pawl.model.plan import Plan
 
 
 def lessons(plan: Plan) -> frozenset[str]:
-    """Return what a run of this plan would show: its kinds of steps, its findings, and the versions
-    from which it comes."""
+    """Return the features that running a plan would exercise: its step kinds, finding codes and
+    source versions."""
     versions = (f"{c} {v}" for c, all_ in plan.source.versions.items() for v in all_)
     kinds = (s.action.kind for s in plan.steps)
     return frozenset((*kinds, *(f.code for f in plan.findings), *versions))
 
 
 def teachers(clusters: Mapping[str, Set[str]], most: int) -> tuple[str, ...]:
-    """Return at most so many names that together teach the most, the best first: each next one is
-    who adds the most to those before."""
+    """Greedily select up to `most` clusters that together cover the most plan features.
+
+    Each selected cluster is the one that adds the most features not yet covered.
+    """
     chosen: list[str] = []
-    known: set[str] = set()
+    covered: set[str] = set()
     while len(chosen) < min(most, len(clusters)):
-        rest = sorted(set(clusters) - set(chosen))
-        best = max(rest, key=lambda name: len(clusters[name] - known))
-        if chosen and not clusters[best] - known:
+        candidates = sorted(set(clusters) - set(chosen))
+        best = max(candidates, key=lambda name: len(clusters[name] - covered))
+        if chosen and not clusters[best] - covered:
             break
         chosen.append(best)
-        known |= clusters[best]
+        covered |= clusters[best]
     return tuple(chosen)

@@ -1,1 +1,1 @@
-"""The report of a run: figures, tables, pictures, and the sentence above them."""
+"""Build and render the report of a run: its verdict, indicators, tables and charts."""

@@ -1,7 +1,7 @@
-"""The report of an upgrade that another tool's command made: the same struct as that of a run.
+"""Build a report for an upgrade that another tool performed, in the same format as for a pawl run.
 
-Pure. What the command did is told by readings of the cluster, one after the other, so its times
-are as fine as the seconds between two of them.
+The timeline is reconstructed from periodic observations of the cluster, so its resolution is the
+polling interval. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -26,11 +26,12 @@ _SECRET = re.compile(
     r"""(.*?(?:token|secret|passw|passphrase|credential|api.?key|certificate-key)[^=:]*)([=:]?)""",
     re.I | re.S,
 )
-"""A word that names a secret, up to where its value begins."""
+"""Matches a command-line argument that names a secret, up to the start of the value."""
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True):
-    """A command that has ended. Times are Unix time; `until` is when measuring ended."""
+    """A finished external upgrade command. Times are Unix times; `until` is when measuring
+    ended."""
 
     words: tuple[str, ...]
     start: float
@@ -41,18 +42,18 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def line(self) -> str:
-        """The command as a shell would take it, without its secrets: reports are shown around."""
-        told, hidden = list[str](), False
+        """The shell-quoted command with secrets redacted, because reports are often shared."""
+        redacted, redact_next = list[str](), False
         for word in self.words:
             name = _SECRET.match(word)
-            shown = name[0] + "..." if name and name[2] else PASSWORD.sub("...", word)
-            told.append("..." if hidden else shown)
-            hidden = bool(name and word.startswith("-") and not name[2])
-        return shlex.join(told)
+            safe_word = name[0] + "..." if name and name[2] else PASSWORD.sub("...", word)
+            redacted.append("..." if redact_next else safe_word)
+            redact_next = bool(name and word.startswith("-") and not name[2])
+        return shlex.join(redacted)
 
     @property
     def quiet(self) -> Interval:
-        """The time before it, with which the report compares."""
+        """The period before the command started, which serves as the baseline for measurements."""
         return Interval(self.start - LOOK_BACK, self.start)
 
 
@@ -63,8 +64,15 @@ def report_of(
     measured: Measured | None,
     gates: Judgement | None = None,
 ) -> Report:
-    """Return the report. `states` are readings of the cluster from before the command until after
-    it, `gates` the last judgement, None where no metrics are known."""
+    """Build the report for an upgrade that an external command performed.
+
+    Args:
+        run: The ID under which the report is stored.
+        ran: The finished command.
+        states: Observations of the cluster from before the command until after it, oldest first.
+        measured: The prober's results, or None if it did not run.
+        gates: The last evaluation of the metric checks, or None if no metrics are available.
+    """
     outcome: Outcome = "failed" if ran.code else "done"
     opening = f"The command ended with exit code {ran.code}."
     figures = (*figures_of(measured, ledger_open=None), *_gates(gates))
@@ -97,9 +105,11 @@ def report_of(
 def _gates(judgement: Judgement | None) -> tuple[Figure, ...]:
     if judgement is None:
         return ()
-    told = {"pass": True, "fail": False}.get(judgement.verdict)
-    said = f"gates {judgement.verdict}: {judgement.why}"
-    return (Figure(name="gates", value=judgement.verdict, target="pass", ok=told, said=said),)
+    passed = {"pass": True, "fail": False}.get(judgement.verdict)
+    description = f"metric checks {judgement.verdict}: {judgement.why}"
+    return (
+        Figure(name="gates", value=judgement.verdict, target="pass", ok=passed, said=description),
+    )
 
 
 def _command(ran: Ran) -> StepRow:
@@ -118,23 +128,23 @@ def _command(ran: Ran) -> StepRow:
 
 
 _MARKS: tuple[tuple[str, Callable[[Node], bool]], ...] = (
-    ("closed", lambda n: n.unschedulable),
+    ("cordoned", lambda n: n.unschedulable),
     ("not ready", lambda n: not n.ready),
 )
 
 
 def _steps(states: Sequence[ClusterState], ran: Ran) -> list[StepRow]:
-    """Return when each node took no new pods, and when it was not Ready, in that order."""
+    """Return a row for each period in which a node was cordoned or not Ready, oldest first."""
     since: dict[tuple[str, str], float] = {}
-    found: list[StepRow] = []
+    rows: list[StepRow] = []
     for state in (s for s in states if s.nodes):
-        now = {(n.name, kind) for n in state.nodes for kind, holds in _MARKS if holds(n)}
+        now = {(n.name, kind) for n in state.nodes for kind, applies in _MARKS if applies(n)}
         for key in since.keys() - now:
-            found.append(_marked(*key, since.pop(key), state.taken_at, over=True))
+            rows.append(_marked(*key, since.pop(key), state.taken_at, over=True))
         for key in now:
             since.setdefault(key, state.taken_at)
-    found += [_marked(*key, at, ran.until, over=False) for key, at in since.items()]
-    return sorted(found, key=lambda row: (row.start or 0.0, row.id))
+    rows += [_marked(*key, at, ran.until, over=False) for key, at in since.items()]
+    return sorted(rows, key=lambda row: (row.start or 0.0, row.id))
 
 
 def _marked(node: str, kind: str, start: float, end: float, *, over: bool) -> StepRow:
@@ -148,5 +158,5 @@ def _marked(node: str, kind: str, start: float, end: float, *, over: bool) -> St
         end=end,
         state="done" if over else "running",
         attempts=1,
-        note="" if over else "still so at the end",
+        note="" if over else "still in this state at the end",
     )

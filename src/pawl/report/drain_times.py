@@ -32,7 +32,7 @@ def drain_times(events: Iterable[AnyEvent]) -> tuple[DrainTimes, ...]:
 
 
 def sentence(found: Iterable[DrainTimes]) -> str:
-    """Return a sentence on all drained nodes together; "" if there was none."""
+    """Return a summary of all node drains, or "" if no pods were moved."""
     rows = [r for r in found if r.moved]
     if not rows:
         return ""
@@ -41,6 +41,6 @@ def sentence(found: Iterable[DrainTimes]) -> str:
         f"{counted(len(rows), 'node', 'were')} drained of "
         f"{counted(sum(r.moved for r in rows), 'pod')} "
         f"in {seconds:.0f} s. "
-        f"At most {counted(max(r.peak for r in rows), 'pod', 'were')} on their way at once, "
-        f"of {rows[0].cap} allowed."
+        f"At most {counted(max(r.peak for r in rows), 'pod', 'were')} starting at once "
+        f"(limit: {rows[0].cap})."
     )

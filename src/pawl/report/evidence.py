@@ -1,11 +1,11 @@
-"""What the prober writes down: one line of JSON for each fact, and the maths over them.
+"""The format of the prober's output (one JSON record per line), and statistics over the records.
 
-A record is a JSON array whose first element is its tag, because at 200 records a second names
-would be most of the file. Times are seconds since the epoch, durations are milliseconds.
-The order in the file is the order of completion, not of `at`.
+A record is a JSON array whose first element is its type tag, because at 200 records per second
+field names would take up most of the file. Times are Unix times and durations are milliseconds.
+Records are written in order of completion, not in order of `at`.
 
-`Tick` comes once a second and is the proof that the prober was alive: a second without a tick is
-a second that was *not measured*, which a report must never show as "no errors".
+The prober writes a `Tick` every second as a heartbeat. A second without a tick was *not measured*,
+and a report must never show it as free of errors.
 """
 
 from __future__ import annotations
@@ -18,20 +18,22 @@ import msgspec
 
 FORMAT = 1
 STALL_MS = 100.0
-"""A request slower than this is counted as stalled (the figure that section 7's table pins)."""
+"""Latency in milliseconds above which a request counts as stalled."""
 
 GAPS = 40
-"""Gaps between writes that a report shows."""
+"""Number of gaps between etcd writes that a report shows, longest first."""
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, array_like=True, tag_field="k", gc=False):
-    """Base of all records. An hour has 300,000: no garbage collector needs to look through them."""
+    """Base class of prober records. Garbage collector tracking is disabled because there are
+    300,000 records per hour."""
 
     at: float
 
 
 class Started(Record, frozen=True, kw_only=True, tag="start"):
-    """First line of a file: who measures what, at which rates a second."""
+    """The first record in a prober file: the prober's identity and the requests per second of each
+    probe lane."""
 
     cluster: str
     pid: int
@@ -39,14 +41,15 @@ class Started(Record, frozen=True, kw_only=True, tag="start"):
     lanes: dict[str, float]
     format: int = FORMAT
     writes: str = ""
-    """What its writes to etcd are named after."""
+    """The identifier in the names of the etcd keys that this prober writes."""
 
 
 class Request(Record, frozen=True, kw_only=True, tag="r"):
-    """One request as its caller felt it: `ms` from the first try to the final answer.
+    """One probe request, as the client experienced it.
 
-    `status` is the final HTTP status, 0 where there was none; `rules` are the retry rules that
-    were used, in order; `error` is empty when the caller got what it asked for.
+    `ms` is the time from the first attempt to the final response. `status` is the final HTTP
+    status, or 0 if there was no response. `rules` lists the retry rules that were applied, in
+    order. `error` is empty if the request succeeded.
     """
 
     lane: str
@@ -64,7 +67,7 @@ class Request(Record, frozen=True, kw_only=True, tag="r"):
 
 
 class EtcdWrite(Record, frozen=True, kw_only=True, tag="w"):
-    """One unique write to etcd; `revision` is the acknowledged one, 0 where there was no ack."""
+    """One unique probe write to etcd. `revision` is the revision that etcd acknowledged, or 0."""
 
     writer: int
     seq: int
@@ -85,7 +88,7 @@ class EtcdWrite(Record, frozen=True, kw_only=True, tag="w"):
 
 
 class MemberSeen(Record, frozen=True, kw_only=True, tag="m"):
-    """An etcd member changed between up and down, as an outside observer saw it."""
+    """The prober observed that an etcd member went down or came up."""
 
     host: str
     up: bool
@@ -93,7 +96,8 @@ class MemberSeen(Record, frozen=True, kw_only=True, tag="m"):
 
 
 class MemberStatus(Record, frozen=True, kw_only=True, tag="s"):
-    """What a member says about itself; written at the start and whenever a field changes."""
+    """The status that an etcd member reports. It is recorded at startup and whenever a field
+    changes."""
 
     host: str
     member_id: str
@@ -103,7 +107,7 @@ class MemberStatus(Record, frozen=True, kw_only=True, tag="s"):
 
 
 class WatchSeen(Record, frozen=True, kw_only=True, tag="v"):
-    """A write that was, or after its deadline was not, delivered on the watch."""
+    """A watch event for a probe write, which was either delivered or missed its deadline."""
 
     name: str
     version: str
@@ -112,15 +116,19 @@ class WatchSeen(Record, frozen=True, kw_only=True, tag="v"):
 
 
 class WatchOpened(Record, frozen=True, kw_only=True, tag="o"):
-    """The watch was opened; `how` is "list", "resume" (last resourceVersion) or "relist" (410)."""
+    """The prober opened its watch. `how` is "list", "resume" (from the last resourceVersion) or
+    "relist" (after HTTP 410)."""
 
     how: str
     why: str = ""
 
 
 class Tick(Record, frozen=True, kw_only=True, tag="t"):
-    """Each second: the control lane's worst round trip to the prober's own loopback echo, the
-    event loop's worst delay, and the CPU seconds that the prober has used so far."""
+    """The prober's heartbeat, written once per second.
+
+    It contains the slowest round trip to the prober's own loopback echo server (the control lane),
+    the longest event loop delay, and the CPU seconds that the prober has used so far.
+    """
 
     control_ms: float
     loop_ms: float
@@ -129,7 +137,8 @@ class Tick(Record, frozen=True, kw_only=True, tag="t"):
 
 
 class ReadBack(Record, frozen=True, kw_only=True, tag="b"):
-    """At the end: what one member holds of all acknowledged writes, at one pinned revision."""
+    """The result of reading all acknowledged probe writes back from one etcd member, at a fixed
+    revision, when the prober stops."""
 
     endpoint: str
     revision: int
@@ -141,9 +150,12 @@ class ReadBack(Record, frozen=True, kw_only=True, tag="b"):
 
 
 class LeftBehind(Record, frozen=True, kw_only=True, tag="l"):
-    """What all members held, at `revision`, of what another prober wrote, which had ended without
-    reading it back. `held` has the writer, first and last number of each unbroken row, and `writes`
-    is as in its `Started`. All of it was removed afterwards."""
+    """The etcd writes of an earlier prober that exited without verifying them.
+
+    `held` lists the writes that all members had at `revision`, as (writer, first, last) ranges of
+    sequence numbers. `writes` matches the earlier prober's `Started` record. The keys were deleted
+    after this check.
+    """
 
     writes: str
     endpoints: tuple[str, ...]
@@ -152,7 +164,8 @@ class LeftBehind(Record, frozen=True, kw_only=True, tag="l"):
 
 
 class HashSeen(Record, frozen=True, kw_only=True, tag="h"):
-    """HashKV of one member at the end, at one revision for all (gateway path of etcd >= 3.5.10)."""
+    """The final HashKV of one etcd member. All members are hashed at the same revision, through the
+    gRPC gateway of etcd 3.5.10 or later."""
 
     endpoint: str
     member_id: str
@@ -163,21 +176,21 @@ class HashSeen(Record, frozen=True, kw_only=True, tag="h"):
 
 
 class Note(Record, frozen=True, kw_only=True, tag="n"):
-    """Something about the measurement itself that a reader must know."""
+    """A caveat about the measurement, which is shown in the report."""
 
     lane: str
     text: str
 
 
 class Stopped(Record, frozen=True, kw_only=True, tag="stop"):
-    """Last line: without it the prober did not end by itself."""
+    """The last record in a prober file. If it is missing, the prober did not exit cleanly."""
 
     why: str
 
 
 class Unreadable(Record, frozen=True, kw_only=True, tag="?"):
-    """Stands for a line that is no record, as one that was half written when the prober was killed.
-    `at` is that of the record before it."""
+    """A placeholder for a line that cannot be decoded, such as a partial write by a killed prober.
+    `at` is the time of the preceding record."""
 
 
 AnyRecord = (
@@ -201,7 +214,8 @@ _decoder = msgspec.json.Decoder(AnyRecord)
 
 
 def parse(lines: Iterable[bytes]) -> Iterator[AnyRecord]:
-    """Yield the records one after the other: those of twelve hours need gigabytes."""
+    """Decode prober records lazily, because twelve hours of records would need gigabytes of
+    memory."""
     at = 0.0
     for line in lines:
         if not line.strip():
@@ -223,7 +237,7 @@ def percentile(values: Sequence[float], share: float) -> float | None:
 
 
 class Interval(msgspec.Struct, frozen=True):
-    """From `start` to `end`, in seconds since the epoch."""
+    """A time interval from `start` to `end`, in Unix time."""
 
     start: float
     end: float
@@ -236,7 +250,8 @@ class Interval(msgspec.Struct, frozen=True):
 def uncovered(
     ticks: Iterable[float], start: float, end: float, slack: float = 3.0
 ) -> tuple[Interval, ...]:
-    """Return the parts of [start, end] without a tick of the prober for over `slack` seconds."""
+    """Return the intervals within [start, end] in which no heartbeat occurred for more than `slack`
+    seconds."""
     if end <= start:
         return ()
     holes: list[Interval] = []
@@ -251,23 +266,26 @@ def uncovered(
 
 
 def write_gaps(acks: Sequence[float], holes: Sequence[Interval] = ()) -> tuple[Interval, ...]:
-    """Return the longest gaps between acknowledged writes of the whole cluster, the first of all
-    first.
+    """Return the longest gaps between acknowledged etcd writes, longest first.
 
-    A gap that touches a pause of the prober itself says nothing about etcd and is left out.
+    A gap that overlaps a pause of the prober (`holes`) is ignored, because it may not be caused by
+    etcd.
     """
-    kept = (
+    candidates = (
         (a, b)
         for a, b in itertools.pairwise(sorted(acks))
         if not any(h.start < b and a < h.end for h in holes)
     )
-    return tuple(Interval(*gap) for gap in heapq.nlargest(GAPS, kept, key=lambda g: g[1] - g[0]))
+    return tuple(
+        Interval(*gap) for gap in heapq.nlargest(GAPS, candidates, key=lambda g: g[1] - g[0])
+    )
 
 
 def down_intervals(
     seen: Sequence[MemberSeen], start: float, end: float
 ) -> dict[str, tuple[Interval, ...]]:
-    """Return when each host was down within [start, end]; hosts never seen are left out."""
+    """Return the downtime intervals of each etcd host within [start, end]. Hosts that were never
+    observed are omitted."""
     result: dict[str, list[Interval]] = {}
     since: dict[str, float | None] = {}
     for record in sorted(seen, key=lambda r: r.at):
@@ -292,10 +310,10 @@ def down_intervals(
 
 
 def most_at_once(spans: dict[str, tuple[Interval, ...]]) -> int:
-    """Return how many hosts were down at the same instant at most."""
+    """Return the highest number of hosts that were down at the same time."""
     edges = sorted(
-        [(i.start, 1) for each in spans.values() for i in each]
-        + [(i.end, -1) for each in spans.values() for i in each]
+        [(i.start, 1) for intervals in spans.values() for i in intervals]
+        + [(i.end, -1) for intervals in spans.values() for i in intervals]
     )
     worst = now = 0
     for _, change in edges:
@@ -305,9 +323,9 @@ def most_at_once(spans: dict[str, tuple[Interval, ...]]) -> int:
 
 
 def leader_changes(statuses: Sequence[MemberStatus]) -> tuple[tuple[float, str, int], ...]:
-    """Return (when, leader id, term) for each term, the first one included.
+    """Return (time, leader ID, term) for each Raft term, including the first.
 
-    Terms only grow, so one that several members report counts once, when it was first seen.
+    A term that several etcd members report is counted once, at the time when it was first observed.
     """
     first: dict[int, tuple[float, str]] = {}
     for s in statuses:

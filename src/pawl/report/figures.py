@@ -1,8 +1,8 @@
-"""The figures by which a run is evaluated, with their targets.
+"""The service level indicators by which a run is evaluated, and their targets.
 
 Latency is evaluated by a percentile and by a count of slow requests, never by a single maximum. The
 limits are added to the latency before the run, so that a busy cluster is not blamed on the upgrade.
-A figure without data has `ok=None` and the value "not measured".
+An indicator without data has `ok=None` and the value "not measured".
 """
 
 from __future__ import annotations
@@ -26,17 +26,22 @@ rate, so a stall is detected even if the run is too long for it to affect the 99
 WRITE_STALL_MS = 2000.0
 """Twice etcd's default election timeout: longer than a leader change should take."""
 LONG_OUTAGE = 60.0
-"""Seconds from which the downtime of an etcd member is shown next to the number of members down."""
+"""Downtime of an etcd member, in seconds, above which the report shows the duration next to the
+number of members down."""
 SEVERAL = 5
-"""Failed requests before the run from which a lane counts as one that fails by itself."""
+"""Number of failed requests before the run at which a probe lane counts as already failing."""
 LOST, DIFFERS = "acknowledged etcd writes lost", "etcd member ids and HashKV"
 DATA = (LOST, DIFFERS)
-"""Figures that tell of lost or differing data."""
+"""The indicators that detect lost or inconsistent etcd data."""
 NOT_THE_SAME = "member ids changed, or HashKV differs between members"
 
 
 class Figure(msgspec.Struct, frozen=True, kw_only=True):
-    """One judged figure. `said` is the whole of it as a clause ("0 of 5,120 ... lost")."""
+    """One service level indicator of a run, compared with its target.
+
+    `ok` is None if the result is inconclusive. `said` describes the result in words, such as "0 of
+    5,120 acknowledged etcd writes lost".
+    """
 
     name: str
     value: str
@@ -46,8 +51,8 @@ class Figure(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def tells_of_data(said: str) -> bool:
-    """Return whether a figure with this clause has missed its target because data were lost or
-    differ: nobody can accept that."""
+    """Return whether the description of a missed target reports lost or inconsistent etcd data. An
+    operator cannot accept such a failure."""
     return LOST in said or NOT_THE_SAME in said
 
 
@@ -58,22 +63,29 @@ def _figure(name: str, value: str, target: str, ok: bool | None, said: str) -> F
 
 
 def figures_of(measured: Measured | None, *, ledger_open: int | None) -> tuple[Figure, ...]:
-    """Return all figures, the judged and the unmeasured alike, in the order of the report.
-    `ledger_open`: how much pawl has not given back; None where it has changed nothing itself."""
+    """Return all indicators of a run in report order, including those that were not measured.
+
+    Args:
+        measured: The prober's results, or None if it did not run.
+        ledger_open: The number of temporary changes that pawl has not reverted, or None if another
+            tool performed the upgrade.
+    """
     lanes = {lane.name: lane for lane in measured.lanes} if measured else {}
-    found = [_coverage(measured), *_etcd((measured and measured.etcd) or EtcdFigures())]
-    for name, label in (("api new", "new connections"), ("api reused", "kept connections")):
+    indicators = [_coverage(measured), *_etcd((measured and measured.etcd) or EtcdFigures())]
+    for name, label in (("api new", "new connections"), ("api reused", "reused connections")):
         lane = lanes.pop(name, Lane(name=name))
-        label = f"API through the balancer, {label}"
-        found += [_failed(lane, label), _latency(lane, label)]
-    found.append(_watch((measured and measured.watch) or WatchFigures()))
-    found += [_failed(lane, name) for name, lane in sorted(lanes.items())]
+        label = f"API through the load balancer, {label}"
+        indicators += [_failed(lane, label), _latency(lane, label)]
+    indicators.append(_watch((measured and measured.watch) or WatchFigures()))
+    indicators += [_failed(lane, name) for name, lane in sorted(lanes.items())]
     if ledger_open is not None:
         ok = ledger_open == 0
-        said = "everything that pawl changed for a while was given back"
-        said = said if ok else f"{counted(ledger_open, 'change', 'were')} not given back"
-        found.append(_figure("changes not given back", str(ledger_open), "0", ok, said))
-    return tuple(found)
+        description = "all temporary changes were reverted"
+        description = (
+            description if ok else f"{counted(ledger_open, 'change', 'were')} not reverted"
+        )
+        indicators.append(_figure("changes not reverted", str(ledger_open), "0", ok, description))
+    return tuple(indicators)
 
 
 def _coverage(measured: Measured | None) -> Figure:
@@ -82,13 +94,13 @@ def _coverage(measured: Measured | None) -> Figure:
         return _figure(name, "", target, None, "")
     total = max(measured.end - measured.start, 1e-9)
     missing = sum(h.seconds for h in measured.holes)
-    share = f"{int(100 * (1 - min(missing / total, 1)))} %"  # 100 only of the whole
+    share = f"{int(100 * (1 - min(missing / total, 1)))} %"  # Round down: 100 % means no gaps.
     if missing:
-        said = f"{duration(missing)} of {duration(total)} were not measured"
-        return Figure(name=name, value=share, target=target, ok=None, said=said)
+        description = f"{duration(missing)} of {duration(total)} were not measured"
+        return Figure(name=name, value=share, target=target, ok=None, said=description)
     if lines := measured.unreadable_lines:
-        said = f"{counted(lines, 'line')} of what the prober wrote cannot be read"
-        return Figure(name=name, value=said, target=target, ok=None, said=said)
+        description = f"{counted(lines, 'line')} of the prober's output cannot be read"
+        return Figure(name=name, value=description, target=target, ok=None, said=description)
     return _figure(
         name, share, target, True, f"the prober measured all {duration(total)} of the run"
     )
@@ -96,12 +108,12 @@ def _coverage(measured: Measured | None) -> Figure:
 
 def _etcd(etcd: EtcdFigures) -> Iterator[Figure]:
     wrote = etcd.acked + etcd.failed > 0
-    kept = etcd.acked > 0 and etcd.lost == 0 and not etcd.read_back_errors
+    none_lost = etcd.acked > 0 and etcd.lost == 0 and not etcd.read_back_errors
     yield _figure(
         LOST,
         f"{etcd.lost} of {etcd.acked:,}",
         "0",
-        False if etcd.lost else kept or None,
+        False if etcd.lost else none_lost or None,
         f"{etcd.lost} of {etcd.acked:,} acknowledged etcd writes lost, read back from "
         f"{etcd.read_back_from} members",
     )
@@ -110,10 +122,10 @@ def _etcd(etcd: EtcdFigures) -> Iterator[Figure]:
     yield _whole(_figure(name, str(etcd.failed), "0", ok, f"{etcd.failed} {name}"), etcd.unasked)
     yield _write_stalls(etcd)
     changes = etcd.leader_changes
-    said = f"etcd's leader changed {'once' if changes == 1 else f'{changes} times'}"
-    yield _at_most_one("etcd leader changes", changes, said)
-    said = f"at most {counted(etcd.most_down or 0, 'etcd member', 'were')} down at once"
-    down = _at_most_one("etcd members down at once", etcd.most_down, said)
+    description = f"etcd's leader changed {'once' if changes == 1 else f'{changes} times'}"
+    yield _at_most_one("etcd leader changes", changes, description)
+    description = f"at most {counted(etcd.most_down or 0, 'etcd member', 'were')} down at once"
+    down = _at_most_one("etcd members down at once", etcd.most_down, description)
     longest = max((outage.seconds for outage in etcd.down), default=0.0)
     if longest >= LONG_OUTAGE:
         down = replace(down, value=f"{down.value}, for up to {duration(longest)}")
@@ -141,31 +153,38 @@ def _watch(watch: WatchFigures) -> Figure:
 
 
 def _failed(lane: Lane, label: str) -> Figure:
-    """Return how many requests failed; undecided where no fewer of them did before the run."""
+    """Evaluate the failed requests of a probe lane. The result is inconclusive if the failure rate
+    was at least as high before the run."""
     value, name = f"{lane.failed} of {lane.requests:,}", f"{label}: requests failed"
-    b = lane.before
-    if b and b.failed >= SEVERAL and b.failed * lane.requests >= lane.failed * b.requests:
-        was = f"before the run {b.failed} of {b.requests:,}"
-        said = f"{label}: {value} requests failed, {was}"
-        return Figure(name=name, value=f"{value}, {was}", target="0", ok=None, said=said)
+    baseline = lane.before
+    if (
+        baseline
+        and baseline.failed >= SEVERAL
+        and baseline.failed * lane.requests >= lane.failed * baseline.requests
+    ):
+        baseline_text = f"before the run {baseline.failed} of {baseline.requests:,}"
+        description = f"{label}: {value} requests failed, {baseline_text}"
+        return Figure(
+            name=name, value=f"{value}, {baseline_text}", target="0", ok=None, said=description
+        )
     during = f" during {lane.lost_seconds} s" if lane.failed else ""
-    made = _figure(
+    result = _figure(
         name,
         f"{value}{during}; {lane.retried:,} retried",
         "0",
         lane.failed == 0 if lane.requests else None,
         f"{label}: {value} requests failed",
     )
-    return _whole(made, lane.unasked)
+    return _whole(result, lane.unasked)
 
 
 def _whole(figure: Figure, unasked: float) -> Figure:
-    """Return the figure as undecided if nothing was sent for `unasked` seconds: who asks nothing
-    sees nothing fail."""
+    """Mark a passing indicator as inconclusive if its probe sent no requests for `unasked` seconds,
+    because an idle probe cannot detect failures."""
     if not figure.ok or not unasked:
         return figure
-    more = f", but nothing was sent for {unasked:.0f} s"
-    return replace(figure, ok=None, value=figure.value + more, said=figure.said + more)
+    suffix = f", but nothing was sent for {unasked:.0f} s"
+    return replace(figure, ok=None, value=figure.value + suffix, said=figure.said + suffix)
 
 
 def _latency(lane: Lane, label: str) -> Figure:
@@ -176,24 +195,28 @@ def _latency(lane: Lane, label: str) -> Figure:
     p99 = lane.p99_ms or 0.0
     value = f"p99 {p99:,.0f} ms, {lane.over_threshold:,} over {threshold}"
     ok = p99 <= limit and lane.over_threshold <= SLOW_REQUESTS if lane.requests else None
-    said = (
+    description = (
         f"{label}: the 99th percentile was {p99:,.0f} ms, and "
         f"{counted(lane.over_threshold, 'request')} took longer than {threshold}"
     )
-    return _figure(f"{label}: latency", value, target, ok, said)
+    return _figure(f"{label}: latency", value, target, ok, description)
 
 
 def _write_stalls(etcd: EtcdFigures) -> Figure:
-    """Count the long intervals without an acknowledged write.
+    """Count the long intervals in which etcd acknowledged no write.
 
-    The result is undecided if such an interval also occurred before the run.
+    The result is inconclusive if such an interval also occurred before the run.
     """
     name, limit = "etcd write stalls", f"{WRITE_STALL_MS / 1000:.0f} s"
     stalls = sum(gap.ms > WRITE_STALL_MS for gap in etcd.gaps)
     longest = f"longest {etcd.worst_gap_ms or 0.0:,.0f} ms"
     value = f"{stalls} over {limit} ({longest})"
-    said = f"etcd acknowledged no write for more than {limit} {counted(stalls, 'time')} ({longest})"
+    description = (
+        f"etcd acknowledged no write for more than {limit} {counted(stalls, 'time')} ({longest})"
+    )
     if stalls and (etcd.gap_before_ms or 0.0) > WRITE_STALL_MS:
-        also = ", as before the run"
-        return Figure(name=name, value=value + also, target="0", ok=None, said=said + also)
-    return _figure(name, value, "0", None if etcd.worst_gap_ms is None else not stalls, said)
+        suffix = ", as before the run"
+        return Figure(
+            name=name, value=value + suffix, target="0", ok=None, said=description + suffix
+        )
+    return _figure(name, value, "0", None if etcd.worst_gap_ms is None else not stalls, description)

@@ -1,4 +1,4 @@
-"""The report as one self-contained page: no script, nothing fetched, light and dark, any width."""
+"""Render a report as a self-contained HTML page without scripts or external resources."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PICTURES = 24
 
 
 def _pictures(r: Report) -> str:
-    """Return the pictures of the gates, failed ones first."""
+    """Return the charts of the metric checks, failed checks first."""
     if r.gates is None:
         return ""
     drawn = [x for x in r.gates.readings if x.new and (x.verdict != "absent" or x.known)]
@@ -31,13 +31,13 @@ def _pictures(r: Report) -> str:
         for x in drawn[:PICTURES]
     )
     return card(
-        f"Gates: {r.gates.verdict}, new nodes over control",
+        f"Metric checks: {r.gates.verdict}, upgraded nodes compared with the control group",
         f'<p class="meta">{escape(r.gates.why)}</p><div class="pics">{figures}</div>',
     )
 
 
 def svg(r: Report) -> str:
-    """Return the timeline as an SVG file of its own."""
+    """Return the timeline of a run as a standalone SVG document."""
     opening, _, rest = timeline(r).partition(">")
     namespaced = opening.replace("<svg", '<svg xmlns="http://www.w3.org/2000/svg"', 1)
     ground = '<rect width="100%" height="100%" fill="var(--card)"/>'
@@ -80,13 +80,13 @@ def render(r: Report) -> str:
         f"<span>{TOLD[f.ok]}; target {escape(f.target)}</span></div>"
         for f in r.figures
     )
-    drawn = [card(t.title, table(t.head, t.rows)) for t in tables(r) if t.title != "Figures"]
+    drawn = [card(t.title, table(t.head, t.rows)) for t in tables(r) if t.title != "Indicators"]
     said = "".join(f"<li>{escape(n)}</li>" for n in notes(r))
     return page(
         f"{r.cluster}: {r.goal}",
         f'<p class="meta">{_about(r)}</p>'
         f'<div class="card verdict {_tone(r.verdict.good)}">{escape(r.verdict.sentence)}</div>'
         f'{_incidents(r)}<div class="tiles">{tiles}</div>'
-        f"{card('The run in one picture', timeline(r))}"
+        f"{card('Timeline', timeline(r))}"
         f"{_pictures(r)}{''.join(drawn)}{card('Notes', f'<ul>{said}</ul>')}{_follow_ups(r)}",
     )

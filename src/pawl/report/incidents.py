@@ -46,8 +46,8 @@ class Incident(msgspec.Struct, frozen=True, kw_only=True):
 
 def incidents(events: Sequence[AnyEvent]) -> list[Incident]:
     """Return the incidents in the journal of one run, oldest first."""
-    found = [*_of_steps(events), *_of_hosts(events), *_of_run(events)]
-    return sorted(found, key=lambda incident: incident.at)
+    collected = [*_of_steps(events), *_of_hosts(events), *_of_run(events)]
+    return sorted(collected, key=lambda incident: incident.at)
 
 
 def summary(found: Sequence[Incident]) -> str:
@@ -160,7 +160,7 @@ def _of_run(events: Sequence[AnyEvent]) -> Iterator[Incident]:
     process: journal.RunStarted | None = None
     last_activity, step_failed = 0.0, False
 
-    def of_run(kind: Kind, at: float, until: float | None, detail: str) -> Incident:
+    def run_incident(kind: Kind, at: float, until: float | None, detail: str) -> Incident:
         return Incident(kind=kind, at=at, until=until, subject="run", detail=detail)
 
     for index, event in enumerate(events):
@@ -171,7 +171,7 @@ def _of_run(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                         f"pawl ({process_of(process.operator)}) ended unexpectedly. "
                         f"The run was resumed by {process_of(event.operator)}."
                     )
-                    yield of_run("interruption", last_activity, event.at, detail)
+                    yield run_incident("interruption", last_activity, event.at, detail)
                 process, step_failed = event, False
             case journal.StepFailed():
                 step_failed = True
@@ -179,15 +179,17 @@ def _of_run(events: Sequence[AnyEvent]) -> Iterator[Incident]:
                 until = _next(
                     events, index, lambda e: isinstance(e, journal.Resumed | journal.Aborted)
                 )
-                yield of_run("pause", event.at, until, f"Paused by {event.by}: {event.why}")
+                yield run_incident("pause", event.at, until, f"Paused by {event.by}: {event.why}")
             case journal.Aborted():
-                yield of_run("abort", event.at, event.at, f"Aborted by {event.by}: {event.why}")
+                yield run_incident(
+                    "abort", event.at, event.at, f"Aborted by {event.by}: {event.why}"
+                )
             case journal.RunEnded() if process is not None and event.epoch >= process.epoch:
                 process = None
                 until = _next(events, index, lambda e: isinstance(e, journal.RunStarted))
                 if event.outcome == "interrupted":
-                    yield of_run("interruption", event.at, until, event.why)
+                    yield run_incident("interruption", event.at, until, event.why)
                 elif event.outcome == "failed" and not step_failed:
-                    yield of_run("halt", event.at, until, event.why)
+                    yield run_incident("halt", event.at, until, event.why)
         if process is not None and event.epoch == process.epoch and event.run == process.run:
             last_activity = event.at

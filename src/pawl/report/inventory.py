@@ -1,4 +1,4 @@
-"""The landed inventory: what each object ran before, and what it runs after."""
+"""Compare the versions and health of a cluster's components before and after a run."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from pawl.model.facts.cluster import ClusterState
 
 
 class InventoryRow(msgspec.Struct, frozen=True, kw_only=True):
-    """One object. None: not read; "absent": read, and it was not there."""
+    """The state of one component before and after a run.
+
+    None means that the cluster state is unavailable, and "absent" that the component did not exist.
+    """
 
     kind: str
     name: str
@@ -17,7 +20,8 @@ class InventoryRow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def compare(before: ClusterState | None, after: ClusterState | None) -> tuple[InventoryRow, ...]:
-    """Return a row for each object before and after; empty if neither state was kept."""
+    """Return one row per component with its state before and after the run, or no rows if neither
+    cluster state was recorded."""
     old = _objects(before) if before else {}
     new = _objects(after) if after else {}
     return tuple(
@@ -32,13 +36,13 @@ def compare(before: ClusterState | None, after: ClusterState | None) -> tuple[In
 
 
 def _objects(state: ClusterState) -> dict[tuple[str, str], str]:
-    found: dict[tuple[str, str], str] = {}
+    descriptions: dict[tuple[str, str], str] = {}
     for m in state.members:
         cluster = f", cluster version {m.cluster_version}" if m.cluster_version else ""
         role = ", learner" if m.learner else ""
-        known = f", id {m.member_id}" if m.member_id else ""
-        found["etcd member", m.host or m.name] = (
-            f"{m.version or 'not read'}{cluster}{known}{role}{'' if m.healthy else ', not healthy'}"
+        member_id = f", id {m.member_id}" if m.member_id else ""
+        descriptions["etcd member", m.host or m.name] = (
+            f"{m.version or 'unknown'}{cluster}{member_id}{role}{'' if m.healthy else ', not healthy'}"
         )
     for a in state.api_servers:
         emulated = (
@@ -47,19 +51,19 @@ def _objects(state: ClusterState) -> dict[tuple[str, str], str]:
             else ""
         )
         ready = "" if a.ready else ", not ready"
-        found["API server", a.host] = f"{a.version or 'not read'}{emulated}{ready}"
+        descriptions["API server", a.host] = f"{a.version or 'unknown'}{emulated}{ready}"
     for c in state.controllers:
         ok = "" if c.healthy else ", not healthy"
-        found[c.component, c.host] = f"{c.version or 'not read'}{ok}"
+        descriptions[c.component, c.host] = f"{c.version or 'unknown'}{ok}"
     for n in state.nodes:
         marks = [] if n.ready else ["not ready"]
         marks += ["cordoned"] if n.unschedulable else []
         marks += [f"taint {t.key}" for t in n.taints if t.key.startswith("pawl")]
         proxy = f", kube-proxy {n.kube_proxy}" if n.kube_proxy else ""
         tail = f", {', '.join(marks)}" if marks else ""
-        found["node", n.name] = f"kubelet {n.kubelet or 'not read'}{proxy}{tail}"
+        descriptions["node", n.name] = f"kubelet {n.kubelet or 'unknown'}{proxy}{tail}"
     for b in state.balancer:
-        found["balancer member", b.host or b.name] = f"{b.admin}, {b.check}"
+        descriptions["balancer member", b.host or b.name] = f"{b.admin}, {b.check}"
     for w in state.workloads:
-        found["workload", f"{w.namespace}/{w.name}"] = f"{w.ready} of {w.desired} ready"
-    return found
+        descriptions["workload", f"{w.namespace}/{w.name}"] = f"{w.ready} of {w.desired} ready"
+    return descriptions

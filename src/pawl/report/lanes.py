@@ -1,4 +1,7 @@
-"""One lane's requests as figures, summed up as they are read: twelve hours have three million."""
+"""Aggregate the requests of a probe lane, which is one stream of synthetic requests to one target.
+
+Requests are aggregated as they are read, because twelve hours produce three million of them.
+"""
 
 from __future__ import annotations
 
@@ -13,19 +16,22 @@ import msgspec
 from pawl.report.evidence import STALL_MS, Interval, Request, percentile, uncovered
 
 BUCKETS = 240
-"""Columns of a lane's picture."""
+"""Number of time buckets in the latency chart of a probe lane."""
 ENOUGH = 20
-"""Requests that a lane must have made before the run, to say how slow it is by itself."""
+"""Minimum number of requests before the run that is needed to compute a baseline latency."""
 SLOW_MS = 2000.0
-"""Twice the one-second Retry-After of an API server that shuts down, which is expected."""
+"""Latency in milliseconds above which a request counts as slow. This is twice the one-second
+Retry-After that an API server normally returns while it shuts down."""
 SLOWEST = 12
-"""Requests that are kept for a look: failed ones first, then the slowest."""
+"""Number of sample requests to keep per probe lane: failed requests first, then the slowest."""
 UNASKED = 30.0
-"""Seconds without a request after which a lane has paused; more for one that asks seldom."""
+"""Seconds without a request after which a probe lane counts as idle. Lanes with a low request rate
+get a longer threshold."""
 
 
 class Bucket(msgspec.Struct, frozen=True, kw_only=True):
-    """One column of a lane: the slowest and the middle request, and how many failed."""
+    """One time bucket of a latency chart: request and failure counts, and median and maximum
+    latency."""
 
     at: float
     requests: int
@@ -35,7 +41,8 @@ class Bucket(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Slow(msgspec.Struct, frozen=True, kw_only=True):
-    """A request worth a look. `control_ms` is the prober's own worst in the same second."""
+    """A failed or slow probe request. `control_ms` is the prober's own longest delay at that
+    time."""
 
     at: float
     op: str
@@ -46,7 +53,7 @@ class Slow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Before(msgspec.Struct, frozen=True, kw_only=True):
-    """The requests of a lane before the run changed anything.
+    """The baseline of a probe lane, measured before the run changed anything.
 
     `p90_ms` and `worst_ms` describe the successful requests, and are None if there were too few.
     """
@@ -58,10 +65,15 @@ class Before(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Lane(msgspec.Struct, frozen=True, kw_only=True):
-    """One lane's figures. `lost_seconds` counts the wall-clock seconds with a failed request.
-    `unasked`: seconds in which the prober ran, and this lane sent nothing. `before` is None where
-    the prober had no time to see enough. `retried` counts the requests that succeeded only after a
-    retry. `over_threshold` counts those that took `SLOW_MS` longer than the baseline's p90."""
+    """The request statistics of one probe lane during a run.
+
+    Attributes:
+        retried: Requests that succeeded only after a retry.
+        over_threshold: Requests that took more than `SLOW_MS` longer than the baseline's p90.
+        lost_seconds: Wall-clock seconds in which at least one request failed.
+        unasked: Seconds in which the prober was running but this lane sent no requests.
+        before: The baseline, or None if there were too few requests before the run.
+    """
 
     name: str
     requests: int = 0
@@ -82,7 +94,7 @@ class Lane(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Columns:
-    """How long things took, by the column of the picture that they are drawn in."""
+    """Collects request latencies into the time buckets of a chart."""
 
     def __init__(self, start: float, end: float) -> None:
         self._start, self._width = start, max((end - start) / BUCKETS, 1e-9)
@@ -114,7 +126,7 @@ class Columns:
 
 
 class Asked:
-    """The seconds in which a lane had a request under way."""
+    """Tracks the seconds in which a probe lane had a request in flight."""
 
     def __init__(self) -> None:
         self._seconds = set[int]()
@@ -123,18 +135,25 @@ class Asked:
         self._seconds.update(range(int(at), int(at + ms / 1000) + 1))
 
     def unasked(self, start: float, end: float, holes: Sequence[Interval], rate: float) -> float:
-        """Return for how long it sent nothing, without `holes`, in which no lane was measured. One
-        that a fault of the prober has ended has no failures either. `rate`: requests a second that
-        it should send; 0 where that is not known."""
+        """Return the number of seconds in which the probe lane sent no requests.
+
+        This detects a crashed lane, which would otherwise report no failures.
+
+        Args:
+            start: The start of the period, in Unix time.
+            end: The end of the period, in Unix time.
+            holes: Intervals in which the whole prober was not running. They are not counted.
+            rate: The expected requests per second, or 0 if unknown.
+        """
         if not rate:
             return 0.0
-        silent = (range(int(h.start), int(h.end) + 1) for h in holes)
-        known = self._seconds.union(*silent)
-        return sum(h.seconds for h in uncovered(known, start, end, max(UNASKED, 10 / rate)))
+        unmeasured = (range(int(h.start), int(h.end) + 1) for h in holes)
+        accounted = self._seconds.union(*unmeasured)
+        return sum(h.seconds for h in uncovered(accounted, start, end, max(UNASKED, 10 / rate)))
 
 
 class Requests:
-    """One lane's requests from `start` to `end`, and before the run."""
+    """Aggregates one probe lane's requests during the run (`start` to `end`) and before it."""
 
     def __init__(self, start: float, end: float) -> None:
         self._start, self._end = start, end
@@ -163,7 +182,7 @@ class Requests:
                 self._odd = self._slowest()
 
     def add_early(self, r: Request) -> None:
-        """Take in a request from before the run."""
+        """Add a request from before the run to the baseline."""
         if r.ok:
             self._early_ms.append(r.ms)
         else:
@@ -172,7 +191,8 @@ class Requests:
     def lane(
         self, name: str, control: Mapping[int, float], holes: Sequence[Interval], rate: float
     ) -> Lane:
-        """Return its figures. `control`: the prober's own worst delay in each second."""
+        """Return the statistics of the lane. `control` maps each second to the prober's own longest
+        delay in milliseconds."""
         times, before = self._columns.all_ms(), self._before()
         threshold = SLOW_MS + ((before and before.p90_ms) or 0.0)
         return Lane(
@@ -221,8 +241,8 @@ class Requests:
 
 
 def _control_during(control: Mapping[int, float], start: float, end: float) -> float | None:
-    """Return the prober's own worst delay from `start` to `end`.
+    """Return the prober's own longest delay between `start` and `end`, in milliseconds.
 
-    A tick is written at the end of its second, so one second more is read.
+    A heartbeat is written at the end of the second that it covers, so one extra second is included.
     """
     return max((control[s] for s in range(int(start), int(end) + 2) if s in control), default=None)

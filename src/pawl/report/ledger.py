@@ -1,4 +1,5 @@
-"""What a run changed for a while, and whether it was given back: told from its effects."""
+"""Derive a run's temporary changes, and whether they were reverted, from the effects in its
+journal."""
 
 from __future__ import annotations
 
@@ -11,7 +12,8 @@ from pawl.model.events import AnyEvent, EffectDone, EffectIntended, StepDone
 
 
 class LedgerRow(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that pawl changed for a while, and when it was given back (None: it was not)."""
+    """A temporary change that pawl made. `given_back` is the Unix time when it was reverted, or
+    None."""
 
     what: str
     target: str
@@ -31,32 +33,33 @@ RETURNS: dict[str, tuple[str, ...]] = {
     "restart": ("give-back-restart",),
     "always-allow": ("give-back-always-allow",),
 }
-"""Which effect gives back what another one changed. An object that is deleted by the plan itself
-(a replaced node) takes its cordon with it."""
+"""Maps each effect that makes a temporary change to the effects that revert it. Deleting an object,
+such as a replaced node, also removes its cordon."""
 FINISHED_BY_ITSELF = frozenset({"enable-downgrade"})
-"""etcd ends a downgrade by itself when the last member is down; see the inventory after."""
+"""Effects that need no revert. etcd ends a downgrade automatically once the last member is
+downgraded; the report's inventory shows the result."""
 
 
 def ledger(events: Sequence[AnyEvent]) -> tuple[LedgerRow, ...]:
     """Return each temporary change of a run, and when it was reverted.
 
-    A change that was intended and never confirmed counts as made, because it may have happened. One
-    that was to be given back when its process was killed counts as given back once that step is
-    done: whoever went on has found the end state of the step.
+    A change that was started but never confirmed counts as made, because it may have happened. A
+    revert that was interrupted by a crash counts as done once its step completes, because the
+    resuming process has verified the step's end state.
     """
     rows: dict[tuple[str, str], LedgerRow] = {}
-    closed: list[LedgerRow] = []
+    reverted: list[LedgerRow] = []
     unconfirmed: dict[tuple[str, str], EffectIntended] = {}
 
-    def give_back(key: tuple[str, str], by: str, at: float) -> None:
-        closed.append(replace(rows.pop(key), given_back=at, by=by))
+    def mark_reverted(key: tuple[str, str], by: str, at: float) -> None:
+        reverted.append(replace(rows.pop(key), given_back=at, by=by))
         unconfirmed.pop(key, None)
 
     for e in events:
         if isinstance(e, StepDone):
-            for key, returning in list(unconfirmed.items()):
-                if returning.step == e.step:
-                    give_back(key, returning.effect, e.at)
+            for key, revert in list(unconfirmed.items()):
+                if revert.step == e.step:
+                    mark_reverted(key, revert.effect, e.at)
         if not isinstance(e, EffectIntended | EffectDone):
             continue
         target = e.target.split(" ")[0]
@@ -66,13 +69,14 @@ def ledger(events: Sequence[AnyEvent]) -> tuple[LedgerRow, ...]:
             unconfirmed.pop(changed, None)
         for key in [k for k in rows if e.effect in RETURNS[k[0]] and _same(k[1], target)]:
             if isinstance(e, EffectDone):
-                give_back(key, e.effect, e.at)
+                mark_reverted(key, e.effect, e.at)
             else:
                 unconfirmed[key] = e
-    left = [r for r in rows.values() if r.what not in FINISHED_BY_ITSELF]
-    return tuple(sorted([*closed, *left], key=lambda r: r.at))
+    remaining = [r for r in rows.values() if r.what not in FINISHED_BY_ITSELF]
+    return tuple(sorted([*reverted, *remaining], key=lambda r: r.at))
 
 
 def _same(changed: str, returned: str) -> bool:
-    """Return whether the second target reverts the first: itself, or the machine it is on."""
+    """Return whether the target of a revert is the changed object itself or the host that it runs
+    on."""
     return changed == returned or changed.split("/")[0] == returned

@@ -1,7 +1,7 @@
-"""A plan beside those that ran before it: who approves it sees what is new, and how long they took.
+"""Compare a plan with completed runs, to show an approver what is new and how long those runs took.
 
-Only plans with the same target count. What differs is told by kind of step and code of finding, not
-by name: every cluster has names of its own.
+Only plans with the same target are compared. Differences are expressed as step kinds and finding
+codes, because object names differ in every cluster.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pawl.rules.run_view import RunView
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True):
-    """A run that is done: of which cluster, how long it was predicted to work, and did."""
+    """A completed run on one cluster, with its predicted and actual working time in seconds."""
 
     cluster: str
     predicted: float
@@ -26,7 +26,13 @@ class Ran(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Likeness(msgspec.Struct, frozen=True, kw_only=True):
-    """`ran`: runs of plans with the same target, `findings` and `steps` what none of them had."""
+    """The result of comparing a plan with completed runs.
+
+    Attributes:
+        ran: The completed runs that had the same target.
+        findings: The findings whose code occurred in none of those runs.
+        steps: The step kinds that occurred in none of those runs, with their counts.
+    """
 
     ran: tuple[Ran, ...] = ()
     findings: tuple[Finding, ...] = ()
@@ -34,16 +40,16 @@ class Likeness(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def compare(plan: Plan, others: Sequence[tuple[Plan, RunView]]) -> Likeness:
-    """Return how `plan` is like those of `others` that are done and had the same target."""
-    alike = [
+    """Compare a plan with the completed runs in `others` that had the same target."""
+    comparable = [
         (other, view)
         for other, view in others
         if view.outcome == "done" and other.target == plan.target and other.digest != plan.digest
     ]
-    if not alike:
+    if not comparable:
         return Likeness()
-    codes = {f.code for other, _ in alike for f in other.findings}
-    kinds = {s.action.kind for other, _ in alike for s in other.steps}
+    codes = {f.code for other, _ in comparable for f in other.findings}
+    kinds = {s.action.kind for other, _ in comparable for s in other.steps}
     new = Counter(s.action.kind for s in plan.steps if s.action.kind not in kinds)
     return Likeness(
         ran=tuple(
@@ -52,7 +58,7 @@ def compare(plan: Plan, others: Sequence[tuple[Plan, RunView]]) -> Likeness:
                 predicted=wall_seconds(other.steps),
                 took=worked_seconds(view, view.ended_at or 0.0),
             )
-            for other, view in alike
+            for other, view in comparable
         ),
         findings=tuple(f for f in plan.findings if f.code not in codes),
         steps=tuple(f"{kind} ({number})" for kind, number in sorted(new.items())),

@@ -1,4 +1,4 @@
-"""The report as Markdown: for a ticket, a pull request or a terminal."""
+"""Render a report as Markdown, for use in a ticket, a pull request or a terminal."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""What the prober's records say about one stretch of time, as figures.
+"""Compute statistics for a time interval from the prober's records.
 
-Pure: records in, `Measured` out. They are summed up as they come, for those of twelve hours would
-fill gigabytes. A figure that has no data is None ("not measured"), never 0; the seconds in which
-the prober itself did not tick are named in `holes`, and are proof of nothing.
+Records are aggregated as they are read, because twelve hours of records would need gigabytes of
+memory. A value without data is None ("not measured"), never 0. Intervals without a prober heartbeat
+are listed in `holes`, and no conclusions are drawn about them. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -43,9 +43,10 @@ from pawl.report.evidence import (
 from pawl.report.lanes import ENOUGH, Asked, Bucket, Columns, Lane, Requests
 
 WARM_UP = 2.0
-"""Seconds after its start in which a prober makes its first connections: they are always slow."""
+"""Seconds after the prober starts that are excluded from the baseline, because its first
+connections are always slow."""
 INTERNAL = frozenset({"api prober"})
-"""Lanes of the prober's own housekeeping."""
+"""Probe lanes that carry the prober's own housekeeping requests and are excluded from reports."""
 
 
 class WriteGap(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,7 +55,8 @@ class WriteGap(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Leader(msgspec.Struct, frozen=True, kw_only=True):
-    """Who led since `at`; `host` is empty when no member reported that id as its own."""
+    """The etcd leader from time `at`. `host` is empty if no member reported this member ID as its
+    own."""
 
     at: float
     member_id: str
@@ -69,8 +71,13 @@ class Down(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EtcdFigures(msgspec.Struct, frozen=True, kw_only=True):
-    """etcd as its clients saw it. `lost`: acknowledged writes that a member lacks, or has with
-    another value; None when nothing was read back. `unasked`: as of a lane."""
+    """Statistics of etcd from a client's point of view.
+
+    Attributes:
+        lost: Acknowledged writes that are missing or have a different value on a member, or None if
+            the writes were not read back.
+        unasked: Seconds in which the prober was running but sent no writes.
+    """
 
     acked: int = 0
     failed: int = 0
@@ -82,7 +89,8 @@ class EtcdFigures(msgspec.Struct, frozen=True, kw_only=True):
     worst_gap_ms: float | None = None
     gaps: tuple[WriteGap, ...] = ()
     gap_before_ms: float | None = None
-    """The worst gap before the run changed anything; None where too little was measured."""
+    """The longest gap between writes before the run changed anything, or None without enough
+    data."""
     leaders: tuple[Leader, ...] = ()
     leader_changes: int | None = None
     most_down: int | None = None
@@ -102,20 +110,20 @@ class WatchFigures(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
-    """All that the prober can say about [start, end]."""
+    """All results that the prober measured between `start` and `end`."""
 
     start: float
     end: float
     holes: tuple[Interval, ...]
     whole: bool
-    """Each prober ended by itself."""
+    """Whether every prober process exited cleanly."""
     lanes: tuple[Lane, ...]
     etcd: EtcdFigures | None
     watch: WatchFigures | None
     control_worst_ms: float | None
     control_buckets: tuple[Bucket, ...]
     cpu_share: float | None
-    """CPU seconds of the prober for each second of the stretch."""
+    """The prober's CPU usage during the interval, in CPU seconds per second."""
     notes: tuple[str, ...]
     unreadable_lines: int = 0
 
@@ -124,15 +132,18 @@ R = TypeVar("R", bound=Record)
 
 
 class _Prober:
-    """What one prober wrote. Of its writes to etcd there are too many to keep more than numbers, of
-    all else in `rest` there is little."""
+    """The records of one prober process.
+
+    etcd writes are too numerous to keep as objects, so only their numbers are stored. The
+    infrequent record types are kept in `rest`.
+    """
 
     def __init__(self, began: float) -> None:
         self.warm = began + WARM_UP
         self.inside = False
         self.wrote = False
         self.acked = array("q")
-        """Writer, number and revision of each acknowledged write, one after the other."""
+        """A flat array of (writer, sequence number, revision) for each acknowledged write."""
         self.rest: dict[type, list[Any]] = {}
 
     def only(self, kind: type[R]) -> list[R]:
@@ -140,7 +151,7 @@ class _Prober:
 
 
 class _Seen:
-    """All records, summed up one after the other."""
+    """Aggregates the records of all prober processes in a single pass."""
 
     def __init__(self, start: float, end: float, quiet: Interval | None) -> None:
         self.start, self.end = start, end
@@ -200,45 +211,49 @@ class _Seen:
             self.acks_before.append(acked_at)
 
     def all(self, kind: type[R]) -> list[R]:
-        """Return the records of a kind of all probers."""
+        """Return the records of one type from all prober processes."""
         return [record for prober in self.probers for record in prober.only(kind)]
 
     def within(self, kind: type[R]) -> list[R]:
-        """Return those from `start` to `end`."""
+        """Return the records of one type that fall within the measured interval."""
         return [record for record in self.all(kind) if self.start <= record.at <= self.end]
 
 
 def measure(
     records: Iterable[AnyRecord], start: float, end: float, quiet: Interval | None = None
 ) -> Measured | None:
-    """Return the figures of [start, end]; None when there is not one record in it. `quiet` is the
-    time before the run changed anything, with which its lanes are compared."""
-    seen = _Seen(start, end, quiet)
+    """Compute the probe results for [start, end], or return None if the interval contains no
+    records.
+
+    `quiet` is the period before the run changed anything, which serves as the baseline.
+    """
+    aggregator = _Seen(start, end, quiet)
     for record in records:
-        seen.take(record)
-    probers = [p for p in seen.probers if p.inside]
+        aggregator.take(record)
+    probers = [p for p in aggregator.probers if p.inside]
     if not probers:
         return None
-    ticks = sorted(seen.within(Tick), key=lambda t: t.at)
+    ticks = sorted(aggregator.within(Tick), key=lambda t: t.at)
     holes = (*uncovered([t.at for t in ticks], start, end), *_set_back(probers, start, end))
     control = {int(t.at): max(t.control_ms, t.loop_ms) for t in ticks}
-    drawn = Columns(start, end)
+    control_latency = Columns(start, end)
     for t in ticks:
-        drawn.add(t.at, max(t.control_ms, t.loop_ms))
+        control_latency.add(t.at, max(t.control_ms, t.loop_ms))
     rates = {n: rate for p in probers for s in p.only(Started) for n, rate in s.lanes.items()}
     for name, rate in rates.items():
         if rate and name != "etcd":
-            seen.lanes.setdefault(name, Requests(start, end))
+            aggregator.lanes.setdefault(name, Requests(start, end))
     lanes = [
-        own.lane(name, control, holes, rates.get(name, 0.0)) for name, own in seen.lanes.items()
+        requests.lane(name, control, holes, rates.get(name, 0.0))
+        for name, requests in aggregator.lanes.items()
     ]
-    opened = seen.within(WatchOpened)
+    opened = aggregator.within(WatchOpened)
     watch = None
-    if seen.delivered or seen.missed or opened:
+    if aggregator.delivered or aggregator.missed or opened:
         watch = WatchFigures(
-            delivered=seen.delivered,
-            missed=seen.missed,
-            worst_lag_ms=seen.lag,
+            delivered=aggregator.delivered,
+            missed=aggregator.missed,
+            worst_lag_ms=aggregator.lag,
             reopened=sum(o.how == "resume" for o in opened),
             relisted=sum(o.how == "relist" for o in opened),
         )
@@ -248,19 +263,19 @@ def measure(
         holes=holes,
         whole=all(p.only(Stopped) for p in probers),
         lanes=tuple(lane for lane in lanes if lane.requests or rates.get(lane.name)),
-        etcd=_etcd(seen, probers, holes, rates.get("etcd", 0.0)),
+        etcd=_etcd(aggregator, probers, holes, rates.get("etcd", 0.0)),
         watch=watch,
         control_worst_ms=max(control.values(), default=None),
-        control_buckets=drawn.buckets(),
+        control_buckets=control_latency.buckets(),
         cpu_share=_cpu_share(probers),
         notes=tuple(dict.fromkeys(f"{n.lane}: {n.text}" for p in probers for n in p.only(Note))),
-        unreadable_lines=len(seen.within(Unreadable)),
+        unreadable_lines=len(aggregator.within(Unreadable)),
     )
 
 
 def _set_back(probers: Sequence[_Prober], start: float, end: float) -> list[Interval]:
-    """Return the times that a clock has shown twice, because it was set back: what happened in them
-    cannot be put in order."""
+    """Return the intervals that occurred twice because the system clock was set back. Events in
+    these intervals cannot be ordered."""
     return [
         Interval(max(b.at, start), min(a.at, end))
         for prober in probers
@@ -270,9 +285,9 @@ def _set_back(probers: Sequence[_Prober], start: float, end: float) -> list[Inte
 
 
 def _cpu_share(probers: Sequence[_Prober]) -> float | None:
-    ticks = [own for p in probers if len(own := p.only(Tick)) > 1]
-    seconds = sum(own[-1].at - own[0].at for own in ticks)
-    used = sum(own[-1].cpu - own[0].cpu for own in ticks)
+    ticks = [series for p in probers if len(series := p.only(Tick)) > 1]
+    seconds = sum(series[-1].at - series[0].at for series in ticks)
+    used = sum(series[-1].cpu - series[0].cpu for series in ticks)
     return round(used / seconds, 3) if seconds > 0 else None
 
 
@@ -284,14 +299,14 @@ def _etcd(
     if not seen.acks and not seen.failed and not statuses:
         return None
     gaps = write_gaps(seen.acks, holes)
-    backs = [_read_back(p, seen.all(LeftBehind)) for p in probers if p.wrote]
-    good = [[b for b in own if not b.error] for own in backs]
+    read_backs = [_read_back(p, seen.all(LeftBehind)) for p in probers if p.wrote]
+    successful = [[b for b in results if not b.error] for results in read_backs]
     names = {s.member_id: s.host for s in statuses}
     terms = leader_changes(statuses)
     before = [t for t in terms if t[0] < start]
     within = [t for t in terms if t[0] >= start]
-    # without a leader from before the stretch, the first one seen is the starting point
-    known = [before[-1]] if before else within[:1]
+    # If no leader was observed before the interval, the first observed leader is not a change.
+    initial = [before[-1]] if before else within[:1]
     changes = within if before else within[1:]
     members = [m for m in seen.all(MemberSeen) if m.at <= end]
     spans = down_intervals(members, start, end)
@@ -303,51 +318,56 @@ def _etcd(
         failed=seen.failed,
         stalled=seen.stalled,
         unasked=seen.asked.unasked(start, end, holes, rate),
-        lost=_of_all([[b.lost + b.wrong for b in own] for own in good]),
-        read_back_from=min(map(len, good), default=0),
-        read_back_errors=tuple(f"{b.endpoint}: {b.error}" for own in backs for b in own if b.error),
+        lost=_of_all([[b.lost + b.wrong for b in results] for results in successful]),
+        read_back_from=min(map(len, successful), default=0),
+        read_back_errors=tuple(
+            f"{b.endpoint}: {b.error}" for results in read_backs for b in results if b.error
+        ),
         worst_gap_ms=round(gaps[0].seconds * 1000, 1) if gaps else None,
         gaps=tuple(WriteGap(at=g.start, ms=round(g.seconds * 1000, 1)) for g in gaps),
         gap_before_ms=_gap_before(seen),
         leaders=tuple(
             Leader(at=max(at, start), member_id=member, host=names.get(member, ""), term=term)
-            for at, member, term in known + changes
+            for at, member, term in initial + changes
         ),
-        leader_changes=len(changes) if known else None,
+        leader_changes=len(changes) if initial else None,
         most_down=most_at_once(spans) if members else None,
         down=tuple(
             Down(host=host, at=i.start, seconds=round(i.seconds, 3))
-            for host, each in sorted(spans.items())
-            for i in each
+            for host, intervals in sorted(spans.items())
+            for i in intervals
         ),
         ids_before=dict(sorted(first.items())),
         ids_after=dict(sorted(last.items())),
         ids_unchanged=(first == last) if statuses else None,
-        hashes_equal=_hashes_equal([own for p in probers if (own := p.only(HashSeen))]),
+        hashes_equal=_hashes_equal([results for p in probers if (results := p.only(HashSeen))]),
     )
 
 
 def _read_back(own: _Prober, left: Sequence[LeftBehind]) -> Sequence[ReadBack]:
-    """Return what members told of a prober's writes: to itself, or to those who went on with its
-    upgrade, and have removed them since. What it wrote after that is not known."""
+    """Return the results of verifying one prober's etcd writes on each member.
+
+    The writes were read back either by that prober or by a later prober of the same upgrade, which
+    then deleted them. Writes made after that check cannot be verified.
+    """
     names = {s.writes for s in own.only(Started) if s.writes}
-    looks = [look for look in left if look.writes in names]
-    if not looks:
+    checks = [check for check in left if check.writes in names]
+    if not checks:
         return own.only(ReadBack)
     rows: dict[int, list[range]] = {}
-    for look in looks:
-        for writer, first, last in look.held:
+    for check in checks:
+        for writer, first, last in check.held:
             rows.setdefault(writer, []).append(range(first, last + 1))
     missing = [
         revision
         for writer, seq, revision in zip(*(own.acked[i::3] for i in range(3)), strict=True)
         if not any(seq in row for row in rows.get(writer, ()))
     ]
-    newest = max(looks, key=lambda look: look.revision)
+    newest = max(checks, key=lambda check: check.revision)
     lost = sum(revision <= newest.revision for revision in missing)
     if missing and not lost:
         return ()
-    told = ReadBack(
+    result = ReadBack(
         at=newest.at,
         endpoint="",
         revision=newest.revision,
@@ -355,32 +375,37 @@ def _read_back(own: _Prober, left: Sequence[LeftBehind]) -> Sequence[ReadBack]:
         lost=lost,
         wrong=0,
     )
-    return [told] * len(newest.endpoints)
+    return [result] * len(newest.endpoints)
 
 
 def _of_all(counted: Sequence[Sequence[int]]) -> int | None:
-    """Return what all probers together miss, each on the member that has the least; None where one
-    of them has not looked, and the others miss nothing."""
-    total = sum(max(own, default=0) for own in counted)
+    """Return the total number of lost etcd writes, counting the worst member for each prober.
+
+    Returns None if no loss was found but at least one prober did not verify its writes.
+    """
+    total = sum(max(counts, default=0) for counts in counted)
     return total if total or (counted and all(counted)) else None
 
 
 def _hashes_equal(seen: Sequence[Sequence[HashSeen]]) -> bool | None:
-    """Return whether members had one hash whenever a prober looked; None where the last look cannot
-    tell. Each looks at a revision of its own, so only the hashes of one are compared."""
-    told = [
-        len({h.hash for h in own}) == 1
-        if len({(h.error, h.compact_revision) for h in own}) == 1 and not own[0].error
+    """Return whether all etcd members had the same HashKV at every check, or None if the last check
+    was inconclusive.
+
+    Each prober hashes at a different revision, so only hashes from the same prober are compared.
+    """
+    results = [
+        len({h.hash for h in hashes}) == 1
+        if len({(h.error, h.compact_revision) for h in hashes}) == 1 and not hashes[0].error
         else None
-        for own in seen
+        for hashes in seen
     ]
-    return False if False in told else next(reversed(told), None)
+    return False if False in results else next(reversed(results), None)
 
 
 def _gap_before(seen: _Seen) -> float | None:
     acks = seen.acks_before
     if len(acks) < ENOUGH:
         return None
-    silent = uncovered((t.at for t in seen.all(Tick)), min(acks), max(acks))
-    gaps = write_gaps(acks, silent)
+    unmeasured = uncovered((t.at for t in seen.all(Tick)), min(acks), max(acks))
+    gaps = write_gaps(acks, unmeasured)
     return round(gaps[0].seconds * 1000, 1) if gaps else None

@@ -1,4 +1,4 @@
-"""What a merge will do to an environment, as Markdown for its pull request."""
+"""Render a pull request comment that previews the upgrade that a merge would trigger."""
 
 from __future__ import annotations
 
@@ -16,16 +16,24 @@ from pawl.planning import render
 from pawl.rules import predict
 
 LONG = 40
-"""Steps that are shown at once; a longer table is folded."""
+"""Number of steps above which the step table in a pull request comment is collapsed."""
 MOST = 300
-"""Steps that are shown at all: GitHub takes no comment of more than 65,536 letters."""
+"""Maximum number of steps in a pull request comment. GitHub limits comments to 65,536
+characters."""
 
 
 class Proposal(msgspec.Struct, frozen=True, kw_only=True):
-    """`commit`: whose files were read, "" where they lie in none. `wanted`: versions by product.
-    `plan` is None where pawl refuses, with every reason in `refused`. `applied`: what Terraform
-    changes beside the machines, before pawl begins; `touched`: violations of the Terraform policy,
-    which forbid the merge."""
+    """The upgrade that merging a pull request would trigger in one environment.
+
+    Attributes:
+        environment: The name of the environment.
+        commit: The commit from which the files were read, or "" if they are not in a commit.
+        wanted: The desired version of each component.
+        plan: The upgrade plan, or None if pawl rejects the upgrade.
+        refused: The reasons why pawl rejects the upgrade.
+        applied: Terraform changes, other than to machines, that are applied before the upgrade.
+        touched: Violations of the Terraform policy, which block the merge.
+    """
 
     environment: str
     commit: str = ""
@@ -37,12 +45,12 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def nothing(self) -> bool:
-        """Whether the cluster runs these versions already."""
+        """Whether the cluster already runs the desired versions."""
         return self.plan is not None and len(self.plan.steps) <= 1
 
 
 def text(proposal: Proposal) -> str:
-    """Return the whole comment."""
+    """Return the pull request comment as Markdown."""
     return "\n".join(_lines(proposal))
 
 
@@ -63,7 +71,7 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield from (f"- {markdown(r)}" for r in similar_findings.reasons(p.refused))
         yield ""
     elif p.nothing:
-        yield "The cluster runs these versions already: a merge rolls nothing."
+        yield "The cluster already runs these versions, so merging does not start an upgrade."
         yield ""
     elif p.plan is not None:
         yield from _planned(p.plan)
@@ -73,27 +81,23 @@ def _lines(p: Proposal) -> Iterator[str]:
         yield from (f"- {markdown(a)}" for a in p.applied)
         yield ""
     if p.commit:
-        yield f"Read from {markdown(p.commit)}. What is pushed later has a plan of its own."
+        yield f"Planned from {markdown(p.commit)}. Each later push gets a new plan."
         yield ""
 
 
 def _planned(plan: Plan) -> Iterator[str]:
     wall = duration(predict.wall_seconds(plan.steps))
     steps = counted(len(plan.steps), "step")
-    yield f"A merge rolls **{markdown(render.what(plan))}**: {steps}, about {wall}."
+    yield f"Merging rolls out **{markdown(render.what(plan))}**: {steps}, about {wall}."
     yield ""
-    gates = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
-    if gates:
-        yield "Points of no return, which the merge approves too:"
+    irreversible = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
+    if irreversible:
+        yield "Merging also approves these points of no return:"
         yield ""
-        yield from (f"- {markdown(g.loses)}" for g in gates)
+        yield from (f"- {markdown(g.loses)}" for g in irreversible)
         yield ""
-    felt = dict.fromkeys(s.disruption for s in plan.steps if s.disruption not in ("", "none"))
-    yield (
-        "What users notice: "
-        + (markdown("; ".join(felt)) if felt else "nothing that is known")
-        + "."
-    )
+    impacts = dict.fromkeys(s.disruption for s in plan.steps if s.disruption not in ("", "none"))
+    yield f"User impact: {markdown('; '.join(impacts)) if impacts else 'none expected'}."
     yield ""
     if plan.findings:
         yield "```"
@@ -104,11 +108,11 @@ def _planned(plan: Plan) -> Iterator[str]:
     if len(rows) > LONG:
         yield f"<details><summary>{len(rows)} steps</summary>"
         yield ""
-    yield "| # | step | time | way back afterwards |"
+    yield "| # | step | time | rollback after this step |"
     yield "| --- | --- | --- | --- |"
     yield from (
-        f"| {n} | {code(step)} | {time} | {markdown(back)} |"
-        for n, step, time, back, _ in rows[:MOST]
+        f"| {n} | {code(step)} | {time} | {markdown(rollback)} |"
+        for n, step, time, rollback, _ in rows[:MOST]
     )
     yield ""
     if len(rows) > MOST:
@@ -118,7 +122,7 @@ def _planned(plan: Plan) -> Iterator[str]:
         yield "</details>"
         yield ""
     yield (
-        f"Computed from the cluster as it is now, as plan {code(plan.digest[:12])}. After the "
-        "merge it is made again, with what has changed meanwhile."
+        f"Plan {code(plan.digest[:12])} is based on the current cluster state. After the merge, "
+        "pawl plans again to include any changes made in the meantime."
     )
     yield ""

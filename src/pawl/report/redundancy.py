@@ -32,19 +32,21 @@ class Outage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Redundancy(msgspec.Struct, frozen=True, kw_only=True):
-    """`seconds` is the total time during which at least one of the `outages` lasted."""
+    """The periods of reduced control plane redundancy. `seconds` is the total time during which at
+    least one outage was in progress."""
 
     seconds: float = 0.0
     outages: tuple[Outage, ...] = ()
 
     def sentence(self) -> str:
-        """Return the total, with the share and the longest outage of each component."""
+        """Describe the total time at reduced redundancy, and the total and longest outage of each
+        component."""
         parts = []
         for component, name in ((ETCD, "an etcd member"), (API_SERVER, "an API server")):
-            if own := [o for o in self.outages if o.component == component]:
-                longest = max(own, key=lambda o: o.seconds)
+            if affected := [o for o in self.outages if o.component == component]:
+                longest = max(affected, key=lambda o: o.seconds)
                 parts.append(
-                    f"{name} was out of service for {duration(_union(own))} "
+                    f"{name} was out of service for {duration(_union(affected))} "
                     f"(longest: {duration(longest.seconds)} on {longest.host})"
                 )
         if not parts:
@@ -121,11 +123,13 @@ def _planned(events: Sequence[AnyEvent], end: float) -> Iterator[Outage]:
 
 
 def _restores(event: AnyEvent, cause: journal.EffectIntended, host: str, component: str) -> bool:
-    """Return whether the event shows that the component, which `cause` took out, is back."""
+    """Return whether the event shows that the component that `cause` took out of service has
+    recovered."""
     if isinstance(event, journal.StepDone):
         return event.step == cause.step
     if isinstance(event, journal.EffectDone):
-        if cause.effect == "drain-balancer":  # restarting it does not return it to the balancer
+        # A restart does not re-enable the load balancer backend.
+        if cause.effect == "drain-balancer":
             return (event.effect, event.target) == ("enable-balancer", host)
         return (event.effect, event.target) == ("revive", f"{host}/{component}")
     return any(r.host == host and not r.error for r in kept([event], Rollback.EVIDENCE, Rollback))

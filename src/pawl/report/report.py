@@ -1,8 +1,8 @@
-"""The report of a run, as data: journal events, the plan and the prober's figures in one struct.
+"""Build the report of a run from its plan, its journal events and the prober's results.
 
-Pure. `build` folds, the renderers (`report_md`, `report_html`) only draw. Whatever was not
-measured is None, and is said to be so in the verdict: a report must not be able to look better
-because something did not work.
+This module computes the report's data without I/O; the Markdown and HTML renderers only format it.
+A value that was not measured is None and is mentioned in the verdict, so that a failed measurement
+can never make a report look better.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ Outcome = Literal["done", "failed", "not finished", "waiting"]
 ROLLBACK_LIMITS = ("PAWL-C005", "PAWL-C029")
 """The warnings about a best-effort rollback, which the report repeats."""
 LOOK_BACK = 600.0
-"""Seconds before a run's first change that tell how fast the cluster is by itself."""
+"""Length of the period before a run's first change that is used as the latency baseline."""
 
 
 class Wait(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,8 +63,11 @@ class Wait(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class StepRow(msgspec.Struct, frozen=True, kw_only=True):
-    """A step as it went. `start` is None for one that never started; `waited` is the part of the
-    time that was spent waiting for a person."""
+    """The timing and outcome of one step.
+
+    `start` is None if the step never started. `waited` is the number of seconds spent waiting for
+    an operator.
+    """
 
     id: str
     phase: str
@@ -87,7 +90,8 @@ class StepRow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PhaseRow(msgspec.Struct, frozen=True, kw_only=True):
-    """Predicted against actual, without waits for approvals. `actual` is None until it ended."""
+    """The predicted and actual duration of a phase in seconds, excluding waits for approvals.
+    `actual` is None until the phase has ended."""
 
     name: str
     steps: int
@@ -105,7 +109,7 @@ class ApprovalRow(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
-    """The one sentence, and what it stands on."""
+    """The overall result of a run, with the indicators that passed, failed or were inconclusive."""
 
     good: bool | None
     sentence: str
@@ -115,10 +119,12 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
+    """All data that the report of one run contains."""
+
     cluster: str
     run: str
     plan: str
-    """Digest of the plan; "" where another tool's command did the upgrade."""
+    """The digest of the plan, or "" if another tool performed the upgrade."""
     goal: str
     operator: str
     start: float
@@ -138,7 +144,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     measured: Measured | None
     notes: tuple[str, ...] = ()
     gates: Judgement | None = None
-    """The last failure that stopped the run, else the last look; None where nobody looked."""
+    """The last failed evaluation of the metric checks, or else the last evaluation. None if they
+    were never evaluated."""
     packs: tuple[PackOutcome, ...] = ()
     drained: tuple[DrainTimes, ...] = ()
     incidents: tuple[Incident, ...] = ()
@@ -152,7 +159,8 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def window(events: Sequence[AnyEvent], now: float) -> tuple[float, float]:
-    """Return the time to measure: from the first step's start to the last event of a step."""
+    """Return the interval that the report measures: from the start of the first step to the last
+    step event."""
     starts = [e.at for e in events if isinstance(e, StepStarted)]
     ends = [e.at for e in events if isinstance(e, StepDone | StepFailed | EffectDone)]
     start = min(starts, default=min((e.at for e in events), default=now))
@@ -160,8 +168,12 @@ def window(events: Sequence[AnyEvent], now: float) -> tuple[float, float]:
 
 
 def quiet(events: Sequence[AnyEvent], earlier: float = 0.0) -> Interval:
-    """Return the time before the run changed anything: at most `LOOK_BACK` seconds, and none of an
-    earlier run, whose last event was at `earlier`. Preflight only reads."""
+    """Return the baseline period before the run's first change. Preflight is read-only, so it
+    counts as baseline.
+
+    The period is at most `LOOK_BACK` seconds long and starts no earlier than `earlier`, the Unix
+    time of the previous run's last event.
+    """
     changed = [e.at for e in events if isinstance(e, EffectIntended)]
     until = min(changed, default=window(events, 0.0)[0])
     return Interval(max(until - LOOK_BACK, earlier), until)
@@ -173,38 +185,40 @@ def build(
     measured: Measured | None,
     layout: LayoutConfig | None = None,
 ) -> Report:
-    """Return the report on one run.
+    """Build the report for one run.
 
-    `events` are those of the run, in order, with the approvals of its plan.
+    `events` must contain the events of the run in order, including the approvals of its plan.
     """
-    begun = next(e for e in events if isinstance(e, RunStarted))
-    start, end = window(events, begun.at)
+    started = next(e for e in events if isinstance(e, RunStarted))
+    start, end = window(events, started.at)
     steps = _steps(plan, events, end)
     ends = [e for e in reversed(events) if isinstance(e, RunEnded)]
-    ended = max(ends, key=lambda e: e.epoch, default=None)  # not of one that slept meanwhile
-    landed = bool(steps) and all(s.state in ("done", "was so already") for s in steps)
-    outcome, why = _outcome(ended, landed)
+    ended = max(ends, key=lambda e: e.epoch, default=None)  # Ignore a stale, fenced process.
+    all_steps_done = bool(steps) and all(s.state in ("done", "was so already") for s in steps)
+    outcome, why = _outcome(ended, all_steps_done)
     inventory_notes: list[str] = []
     before = _state(events, "before", inventory_notes)
     after = _state(events, "after", inventory_notes)
-    given_back = ledger(events)
-    moves = drain_times(events)
-    figures = figures_of(measured, ledger_open=sum(r.given_back is None for r in given_back))
+    changes = ledger(events)
+    drains = drain_times(events)
+    figures = figures_of(measured, ledger_open=sum(r.given_back is None for r in changes))
     gates = _gates(events)
     failed = gates.why if gates and gates.verdict == "fail" else ""
-    own = [e for e in events if e.run == begun.run]
+    run_events = [e for e in events if e.run == started.run]
     down = measured.etcd.down if measured and measured.etcd else ()
-    unplanned = sorted([*incidents(own), *unplanned_etcd_outages(own, down)], key=lambda i: i.at)
+    unplanned = sorted(
+        [*incidents(run_events), *unplanned_etcd_outages(run_events, down)], key=lambda i: i.at
+    )
     lost_hosts = [incident for incident in unplanned if incident.kind == "lost host"]
     hosts = {ETCD: set(plan.source.members)}
     hosts[API_SERVER] = {server.host for server in before.api_servers} if before else set()
     opening = _opening(plan, outcome, why, unplanned)
     return Report(
         cluster=plan.cluster,
-        run=begun.run,
+        run=started.run,
         plan=plan.digest,
         goal=_goal(plan),
-        operator=process_of(begun.operator),
+        operator=process_of(started.operator),
         start=start,
         end=end,
         outcome=outcome,
@@ -220,36 +234,39 @@ def build(
             if isinstance(e, Approved)
         ),
         tracks=tracks(before, start, _in_order(plan, steps)),
-        ledger=given_back,
+        ledger=changes,
         effects=sum(isinstance(e, EffectDone) for e in events),
         inventory=compare(before, after),
         measured=measured,
         notes=(
             *inventory_notes,
-            *filter(None, [sentence(moves)]),
+            *filter(None, [sentence(drains)]),
             *(f.message for f in plan.findings if f.code in ROLLBACK_LIMITS),
             *(_way_back(events) if outcome != "done" else []),
         ),
-        drained=moves,
+        drained=drains,
         gates=gates,
         packs=_packs(events),
         incidents=tuple(unplanned),
-        redundancy=redundancy(own, measured, lost_hosts, hosts),
+        redundancy=redundancy(run_events, measured, lost_hosts, hosts),
         follow_ups=follow_ups(
-            plan, own, given_back, layout or LayoutConfig(), completed=outcome == "done"
+            plan, run_events, changes, layout or LayoutConfig(), completed=outcome == "done"
         ),
     )
 
 
 def _way_back(events: Sequence[AnyEvent]) -> list[str]:
-    """Return which way back was open when the run stopped last."""
-    return [f"When it stopped: {told}" for told in kept(events, ways.EVIDENCE, str)[-1:]]
+    """Return a note on the rollback path that was available when the run last stopped."""
+    return [
+        f"When the run stopped: {description}"
+        for description in kept(events, ways.EVIDENCE, str)[-1:]
+    ]
 
 
 def _gates(events: Sequence[AnyEvent]) -> Judgement | None:
-    told = kept(events, "gates", Judgement)
-    failed = [j for j in told if j.verdict == "fail"]
-    return next(reversed(failed or told), None)
+    evaluations = kept(events, "gates", Judgement)
+    failed = [j for j in evaluations if j.verdict == "fail"]
+    return next(reversed(failed or evaluations), None)
 
 
 def _packs(events: Sequence[AnyEvent]) -> tuple[PackOutcome, ...]:
@@ -267,18 +284,18 @@ def _goal(plan: Plan) -> str:
 
 def _outcome(ended: RunEnded | None, landed: bool) -> tuple[Outcome, str]:
     if ended is None:
-        return "not finished", "The journal ends without the run's end: it was killed, or runs now."
+        return "not finished", "The journal has no end event: the run is in progress or was killed."
     if ended.outcome == "done" and landed:
         return "done", ended.why
     if ended.outcome == "done":
-        return "not finished", ended.why or "It says done, but not every step of the plan is."
+        return "not finished", ended.why or "The run is marked done, but some steps are incomplete."
     if ended.outcome in ("paused", "waiting", "interrupted"):
         return "waiting", ended.why
     return "failed", ended.why
 
 
 def _steps(plan: Plan, events: Sequence[AnyEvent], end: float) -> tuple[StepRow, ...]:
-    """Fold the events of each step; a wait lasts until the step's next event."""
+    """Return the timing and outcome of each step. A wait lasts until the step's next event."""
     by_step: dict[str, list[AnyEvent]] = {s.id: [] for s in plan.steps}
     for e in events:
         step = getattr(e, "step", None)
@@ -286,18 +303,18 @@ def _steps(plan: Plan, events: Sequence[AnyEvent], end: float) -> tuple[StepRow,
             by_step[step].append(e)
     rows: list[StepRow] = []
     for s in plan.steps:
-        own = by_step[s.id]
-        starts = [e.at for e in own if isinstance(e, StepStarted)]
-        done = next((e for e in own if isinstance(e, StepDone)), None)
-        failed = [e for e in own if isinstance(e, StepFailed)]
+        step_events = by_step[s.id]
+        starts = [e.at for e in step_events if isinstance(e, StepStarted)]
+        done = next((e for e in step_events if isinstance(e, StepDone)), None)
+        failed = [e for e in step_events if isinstance(e, StepFailed)]
         finish = done.at if done else (failed[-1].at if failed else None)
         waits = tuple(
             Wait(
                 start=e.at,
-                end=own[i + 1].at if i + 1 < len(own) else max(e.at, finish or end),
+                end=step_events[i + 1].at if i + 1 < len(step_events) else max(e.at, finish or end),
                 why=e.why,
             )
-            for i, e in enumerate(own)
+            for i, e in enumerate(step_events)
             if isinstance(e, Waiting)
         )
         begin = min([*starts, *(w.start for w in waits)], default=None)
@@ -308,10 +325,10 @@ def _steps(plan: Plan, events: Sequence[AnyEvent], end: float) -> tuple[StepRow,
             state = "failed"
         else:
             state = "running" if begin is not None else "not started"
-        # before its start a step can only be held back by a person or a gate
-        person = isinstance(s.action, actions.PointOfNoReturn)
+        # Before a step starts, only an operator or an approval can delay it.
+        needs_approval = isinstance(s.action, actions.PointOfNoReturn)
         first = starts[0] if starts else (finish or end)
-        waited = sum(w.end - w.start for w in waits if person or w.end <= first)
+        waited = sum(w.end - w.start for w in waits if needs_approval or w.end <= first)
         rows.append(
             StepRow(
                 id=s.id,
@@ -332,42 +349,44 @@ def _steps(plan: Plan, events: Sequence[AnyEvent], end: float) -> tuple[StepRow,
 
 
 def _phases(plan: Plan, steps: Sequence[StepRow]) -> tuple[PhaseRow, ...]:
-    """Return a row for each phase.
+    """Return the predicted and actual duration of each phase.
 
-    The actual time is that in which at least one step ran, so that parallel steps count once,
-    without waits for a person.
+    The actual duration is the time during which at least one step was running, so parallel steps
+    count once. Waits for an operator are excluded.
     """
-    foreseen = schedule(plan.steps, {s.id for s in steps if s.state == "was so already"})
+    predicted = schedule(plan.steps, {s.id for s in steps if s.state == "was so already"})
     names = list(dict.fromkeys(s.phase for s in steps))
     rows = []
     for name in names:
-        own = [s for s in steps if s.phase == name]
-        ran = sorted((s.start, s.end) for s in own if s.start is not None and s.end is not None)
-        busy = busy_seconds(ran)
-        waited = sum(s.waited for s in own)
-        whole = all(s.state in ("done", "was so already") for s in own)
+        phase_steps = [s for s in steps if s.phase == name]
+        intervals = sorted(
+            (s.start, s.end) for s in phase_steps if s.start is not None and s.end is not None
+        )
+        busy = busy_seconds(intervals)
+        waited = sum(s.waited for s in phase_steps)
+        is_complete = all(s.state in ("done", "was so already") for s in phase_steps)
         rows.append(
             PhaseRow(
                 name=name,
-                steps=len(own),
-                predicted=busy_seconds(foreseen[s.id] for s in own if s.id in foreseen),
-                actual=max(0.0, busy - waited) if whole and ran else None,
+                steps=len(phase_steps),
+                predicted=busy_seconds(predicted[s.id] for s in phase_steps if s.id in predicted),
+                actual=max(0.0, busy - waited) if is_complete and intervals else None,
                 waited=waited,
-                start=ran[0][0] if ran else None,
-                end=max((b for _, b in ran), default=None),
+                start=intervals[0][0] if intervals else None,
+                end=max((b for _, b in intervals), default=None),
             )
         )
     return tuple(rows)
 
 
 def _state(events: Sequence[AnyEvent], name: str, notes: list[str]) -> ClusterState | None:
-    found = [e for e in events if isinstance(e, Evidence) and e.name == name]
-    if not found:
-        notes.append(f"No inventory {name!r} was kept.")
+    recorded = [e for e in events if isinstance(e, Evidence) and e.name == name]
+    if not recorded:
+        notes.append(f"The inventory {name!r} was not recorded.")
         return None
     try:
         return msgspec.json.decode(
-            (found[0] if name == "before" else found[-1]).data, type=ClusterState
+            (recorded[0] if name == "before" else recorded[-1]).data, type=ClusterState
         )
     except msgspec.DecodeError as error:
         notes.append(f"The inventory {name!r} could not be read: {error}")
@@ -375,13 +394,13 @@ def _state(events: Sequence[AnyEvent], name: str, notes: list[str]) -> ClusterSt
 
 
 def _in_order(plan: Plan, steps: Sequence[StepRow]) -> list[tuple[float, actions.AnyAction]]:
-    """Return the finished actions in the order of their ends."""
-    landed = [
+    """Return (end time, action) for each completed step, oldest first."""
+    completed = [
         (row.end, step.action)
         for row, step in zip(steps, plan.steps, strict=True)
         if row.state == "done" and row.end is not None
     ]
-    return sorted(landed, key=lambda pair: pair[0])
+    return sorted(completed, key=lambda pair: pair[0])
 
 
 def _opening(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Incident]) -> str:
@@ -393,7 +412,7 @@ def _opening(plan: Plan, outcome: Outcome, why: str, unplanned: Sequence[Inciden
             detail = f"with {summary(unplanned)}" if unplanned else "without incidents"
             return f"{subject} completed {detail}."
         case "waiting":
-            ending = f"The run is not over ({why.rstrip('.') or 'paused'})."
+            ending = f"The run is waiting ({why.rstrip('.') or 'paused'})."
         case "not finished":
             ending = f"The run has not finished. {why}"
         case "failed":
@@ -408,28 +427,40 @@ def judged(
     measured: Measured | None,
     gate: str = "",
 ) -> Verdict:
-    """Return the verdict on these figures; its sentence begins with how it ended. `gate`: what a
-    gate has found, which may be no fault of the upgrade, but speaks against a proof."""
-    proved = tuple(f.said for f in figures if f.ok is True)
-    broken = tuple(f.said for f in figures if f.ok is False)
+    """Return the overall verdict for a run.
+
+    Args:
+        outcome: How the run ended.
+        opening: The first sentence of the verdict, which describes the outcome.
+        figures: The evaluated indicators.
+        measured: The prober's results, or None if it did not run.
+        gate: The failure that a metric check reported, or "". The upgrade may not have caused it,
+            but it makes the verdict inconclusive.
+    """
+    passed = tuple(f.said for f in figures if f.ok is True)
+    missed = tuple(f.said for f in figures if f.ok is False)
     missing = tuple(f.said for f in figures if f.ok is None)
     if measured is None:
-        head = "No prober was running: nothing is proved about what users felt."
-    elif broken:
-        head = "Targets were missed: " + "; ".join(broken) + "."
+        conclusion = "No prober was running, so the user impact is unknown."
+    elif missed:
+        conclusion = "Targets were missed: " + "; ".join(missed) + "."
     elif gate:
-        head = "The prober saw nothing break."
+        conclusion = "The prober detected no failures."
     elif missing:
-        head = f"Nothing was seen to break, but not everything was measured: {some(missing)}."
+        conclusion = f"No failures were detected, but not everything was measured: {some(missing)}."
     else:
-        head = "Nothing was lost, and users noticed nothing beyond the targets."
+        conclusion = "No data was lost, and the user impact stayed within the targets."
     if gate:
-        head += f" A gate failed: {gate}"
+        conclusion += f" A metric check failed: {gate}"
     good: bool | None = True
-    if outcome == "failed" or broken:
+    if outcome == "failed" or missed:
         good = False
     elif outcome != "done" or missing or measured is None or gate:
         good = None
     return Verdict(
-        good=good, sentence=f"{opening} {head}", proved=proved, broken=broken, unmeasured=missing
+        good=good,
+        sentence=f"{opening} {conclusion}",
+        proved=passed,
+        broken=missed,
+        unmeasured=missing,
     )

@@ -1,7 +1,7 @@
-"""The report's pictures: inline SVG on one shared time axis, made by pure functions.
+"""Draw the report's timeline as inline SVG.
 
-Everything stands under everything else at the same instant: steps, versions, lanes, etcd. Colours
-are CSS classes, so that the page's light and dark themes apply.
+Steps, versions, probe lanes and etcd share one time axis. Colors are set through CSS classes, so
+that the page's light and dark themes apply.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ FLOOR_MS, CEILING_MS = 1.0, 10_000.0
 
 
 class Canvas:
-    """Rows are added from top to bottom; `x` maps time to the shared axis."""
+    """A drawing area to which rows are added from top to bottom. `x` maps a time to the shared
+    axis."""
 
     def __init__(self, start: float, end: float) -> None:
         self.start, self.end = start, max(end, start + 1e-3)
@@ -52,7 +53,7 @@ class Canvas:
 
 
 def level(ms: float) -> float:
-    """Return a height from 0 (1 ms) to 1 (10 s) on a logarithmic scale."""
+    """Map a latency to a bar height from 0 (1 ms) to 1 (10 s) on a logarithmic scale."""
     clipped = min(max(ms, FLOOR_MS), CEILING_MS)
     return math.log(clipped / FLOOR_MS) / math.log(CEILING_MS / FLOOR_MS)
 
@@ -101,13 +102,13 @@ def timeline(r: Report) -> str:
             c.y += ROW
     if r.measured:
         c.title(
-            "Slowest request at each instant, 1 ms to 10 s; the line is 100 ms; full height: failed"
+            "Maximum latency, 1 ms to 10 s; the dashed line is 100 ms; full-height bars are errors"
         )
         for lane in r.measured.lanes:
             _lane(c, lane.name, lane.buckets)
         _lane(c, "control (the prober)", r.measured.control_buckets)
         if e := r.measured.etcd:
-            c.title("etcd from outside")
+            c.title("etcd as seen by clients")
             c.label("write gaps", LANE)
             for gap in e.gaps:
                 height = level(gap.ms) * (LANE - 8)
@@ -130,8 +131,8 @@ def timeline(r: Report) -> str:
                 c.label(f"{host} down", ROW)
                 for d in e.down:
                     if d.host == host:
-                        said = f"{host} down for {d.seconds:.2f} s"
-                        c.bar(d.at, d.at + d.seconds, c.y + 3, ROW - 6, "bad", said)
+                        tooltip = f"{host} down for {d.seconds:.2f} s"
+                        c.bar(d.at, d.at + d.seconds, c.y + 3, ROW - 6, "bad", tooltip)
                 c.y += ROW
         for hole in r.measured.holes:
             c.bar(hole.start, hole.end, 30, c.y - 30, "hole", "not measured")
@@ -149,13 +150,13 @@ def _lane(c: Canvas, name: str, buckets: Sequence[Bucket]) -> None:
     for b in buckets:
         height = max((1.0 if b.failed else level(b.worst_ms)) * (LANE - 8), 1.0)
         css = "bad" if b.failed else ("slow" if b.worst_ms > STALL_MS else "ok")
-        said = (
+        tooltip = (
             f"{clock(b.at, c.start)} {name}: {b.requests} requests, slowest {b.worst_ms:.0f} ms, "
             + (f"{b.failed} failed" if b.failed else "none failed")
         )
         c.parts.append(
             f'<rect class="{css}" x="{c.x(b.at):.1f}" y="{base - height:.1f}" width="{width:.1f}" '
-            f'height="{height:.1f}"><title>{escape(said)}</title></rect>'
+            f'height="{height:.1f}"><title>{escape(tooltip)}</title></rect>'
         )
     c.y += LANE
 

@@ -1,4 +1,4 @@
-"""The tables of a report, and the notes to them: what Markdown and the page both draw."""
+"""Build the tables and notes of a report, which the Markdown and HTML renderers share."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from pawl.report.report import Report, StepRow
 
 Row = tuple[str, ...]
 SHOWN = 5
-"""Failed and slow requests of each lane that are listed; the JSON has more."""
-TOLD = {True: "ok", False: "MISSED", None: "not proved"}
-"""Whether a figure is within its target."""
+"""Number of failed or slow requests to list for each probe lane. The JSON report contains more."""
+TOLD = {True: "ok", False: "MISSED", None: "inconclusive"}
+"""The label for an indicator that met its target, missed it, or could not be evaluated."""
 
 
 class Table(NamedTuple):
@@ -26,7 +26,8 @@ class Table(NamedTuple):
 
 
 def clock(at: float | None, start: float) -> str:
-    """Return a time of day in UTC, with its day where that is not the one of `start`."""
+    """Format a Unix time as a UTC time of day, adding the date if it differs from the date of
+    `start`."""
     if at is None:
         return "never"
     moment, first = (datetime.datetime.fromtimestamp(t, datetime.UTC) for t in (at, start))
@@ -34,9 +35,10 @@ def clock(at: float | None, start: float) -> str:
 
 
 def took(r: Report) -> str:
-    """Return how long it took, and from when on: all other times are told by this one."""
+    """Return the run's duration and its full start date and time, to which the report's other times
+    refer."""
     start = datetime.datetime.fromtimestamp(r.start, datetime.UTC)
-    return f"{duration(r.seconds)} from {start:%Y-%m-%d %H:%M} UTC on"
+    return f"{duration(r.seconds)}, started {start:%Y-%m-%d %H:%M} UTC"
 
 
 def measured(seconds: float | None) -> str:
@@ -65,18 +67,18 @@ def incident_heading(incident: Incident, start: float) -> str:
 
 
 def tables(r: Report) -> list[Table]:
-    """Return all tables that have a row, in the report's order."""
+    """Return the non-empty tables of a report, in display order."""
     at = partial(clock, start=r.start)
     etcd = r.measured.etcd if r.measured else None
-    made = [
+    all_tables = [
         Table(
-            "Figures",
-            ("figure", "measured", "target", ""),
+            "Indicators",
+            ("indicator", "measured", "target", ""),
             [(f.name, f.value, f.target, TOLD[f.ok]) for f in r.figures],
         ),
         Table(
-            "Predicted against actual",
-            ("phase", "steps", "predicted", "actual", "waited for a person"),
+            "Predicted and actual durations",
+            ("phase", "steps", "predicted", "actual", "waited for an operator"),
             [
                 (p.name, str(p.steps), duration(p.predicted), measured(p.actual),
                  duration(p.waited))
@@ -84,7 +86,7 @@ def tables(r: Report) -> list[Table]:
             ],
         ),
         Table(
-            "Lanes of the prober",
+            "Probe lanes",
             ("lane", "requests", "failed", "retried", "over 100 ms", "p50", "p99", "slowest",
              "retry reasons"),
             [
@@ -106,7 +108,7 @@ def tables(r: Report) -> list[Table]:
             ],
         ),
         Table(
-            "etcd's leaders",
+            "etcd leaders",
             ("since", "leader", "term"),
             [
                 (at(x.at), x.host or x.member_id, str(x.term))
@@ -114,8 +116,8 @@ def tables(r: Report) -> list[Table]:
             ],
         ),
         Table(
-            "Gates",
-            ("gate", "of", "verdict", "what was seen"),
+            "Metric checks",
+            ("check", "group", "verdict", "details"),
             [
                 (x.gate, x.group, "known" if x.known else x.verdict, x.why)
                 for x in (r.gates.readings if r.gates else ())
@@ -124,20 +126,20 @@ def tables(r: Report) -> list[Table]:
         ),
         Table(
             "Verification packs",
-            ("check", "phase", "verdict", "what was seen"),
+            ("check", "phase", "verdict", "details"),
             [(x.check, x.phase, x.verdict, x.why) for x in r.packs],
         ),
         Table(
-            "Approvals", ("at", "what", "by"), [(at(a.at), a.name, a.by) for a in r.approvals]
+            "Approvals", ("at", "approval", "by"), [(at(a.at), a.name, a.by) for a in r.approvals]
         ),
         Table(
             "Inventory before and after",
             ("kind", "name", "before", "after"),
-            [(i.kind, i.name, i.before or "not read", i.after or "not read") for i in r.inventory],
+            [(i.kind, i.name, i.before or "unknown", i.after or "unknown") for i in r.inventory],
         ),
         Table(
-            "Changed and given back",
-            ("what", "target", "changed at", "given back at", "by"),
+            "Temporary changes",
+            ("change", "target", "changed at", "reverted at", "by"),
             [(x.what, x.target, at(x.at), at(x.given_back), x.by or "nothing") for x in r.ledger],
         ),
         Table(
@@ -150,26 +152,26 @@ def tables(r: Report) -> list[Table]:
             ],
         ),
     ]  # fmt: skip
-    return [table for table in made if table.rows]
+    return [table for table in all_tables if table.rows]
 
 
 def notes(r: Report) -> list[str]:
-    """Return what a reader must know about the measurement itself."""
-    found, at = list(r.notes), partial(clock, start=r.start)
+    """Return the report's notes, including caveats about the measurement."""
+    lines, at = list(r.notes), partial(clock, start=r.start)
     if m := r.measured:
-        found += m.notes
+        lines += m.notes
         if not m.whole and (m.etcd is None or m.etcd.lost is None):
-            found.append("A prober did not end by itself: what it acknowledged was not read back.")
+            lines.append("A prober did not exit cleanly, so its etcd writes were not read back.")
         errors = m.etcd.read_back_errors if m.etcd else ()
-        found += [f"etcd writes could not be read back from {error}" for error in errors]
-        found.append(
-            "Control lane (the prober measuring itself): worst "
+        lines += [f"etcd writes could not be read back from {error}" for error in errors]
+        lines.append(
+            "The prober's own longest delay (control lane) was "
             f"{milliseconds(m.control_worst_ms)}. "
-            "A lane's figure below that says nothing about the cluster."
+            "Latencies below this value may be caused by the prober rather than the cluster."
         )
-        found += [
+        lines += [
             f"Not measured from {at(h.start)} to {at(h.end)}: the prober did not run, its disk was "
-            "full, or its clock was set."
+            "full, or its clock was changed."
             for h in m.holes
         ]
-    return found
+    return lines

@@ -1,4 +1,4 @@
-"""Which version ran where, and since when: one track for each component of each host."""
+"""Build the version history of each component on each host, for the report's timeline."""
 
 from __future__ import annotations
 
@@ -19,17 +19,19 @@ from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 
 GONE = "gone"
 Told = tuple[str, str, str | None]
-"""(component, host, version)."""
+"""The version of a component on a host, as (component, host, version)."""
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
-    """From `at` on this component on this host ran `version`."""
+    """The version that a component ran from Unix time `at` onward."""
 
     at: float
     version: str
 
 
 class Track(msgspec.Struct, frozen=True, kw_only=True):
+    """The version history of one component on one host."""
+
     component: str
     host: str
     changes: tuple[Change, ...]
@@ -38,21 +40,28 @@ class Track(msgspec.Struct, frozen=True, kw_only=True):
 def tracks(
     before: ClusterState | None, start: float, landed: Iterable[tuple[float, Action]]
 ) -> tuple[Track, ...]:
-    """Return which version each component ran and since when.
+    """Return the version history of each component, based on the actions of a run.
 
-    `before` is the cluster at `start`; `landed` are the finished actions with their times.
+    Args:
+        before: The cluster state at `start`, or None if it was not recorded.
+        start: Unix time when the run started.
+        landed: The completed actions, each with its end time.
     """
-    running = [(start, told) for told in _running(before)] if before is not None else []
-    return _drawn([*running, *((at, told) for at, action in landed for told in _changed(action))])
+    running = [(start, entry) for entry in _running(before)] if before is not None else []
+    return _drawn([*running, *((at, entry) for at, action in landed for entry in _changed(action))])
 
 
 def seen(states: Sequence[ClusterState]) -> tuple[Track, ...]:
-    """Return what ran as readings of the cluster, one after the other, have shown it. Only a node
-    that a later list of nodes does not have is gone: others may not have been read."""
+    """Return the version history of each component, based on successive observations of the
+    cluster.
+
+    Only nodes are marked as removed, when a later node list omits them. Other missing components
+    may just have been unreachable.
+    """
     return _drawn(
-        (state.taken_at, told)
+        (state.taken_at, entry)
         for before, state in zip([None, *states], states, strict=False)
-        for told in (*_running(state), *(_gone(before, state) if before and state.nodes else ()))
+        for entry in (*_running(state), *(_gone(before, state) if before and state.nodes else ()))
     )
 
 
@@ -64,16 +73,16 @@ def _gone(before: ClusterState, state: ClusterState) -> Iterator[Told]:
 
 
 def _drawn(told: Iterable[tuple[float, Told]]) -> tuple[Track, ...]:
-    found: dict[tuple[str, str], list[Change]] = {}
+    history: dict[tuple[str, str], list[Change]] = {}
     for at, (component, host, version) in told:
-        changes = found.setdefault((component, host), [])
+        changes = history.setdefault((component, host), [])
         if version == GONE and not changes:
             continue
         if version and (not changes or changes[-1].version != version):
             changes.append(Change(at=at, version=version))
     return tuple(
         Track(component=component, host=host, changes=tuple(changes))
-        for (component, host), changes in found.items()
+        for (component, host), changes in history.items()
         if changes
     )
 
@@ -110,6 +119,7 @@ def _changed(action: Action) -> Iterator[Told]:
 
 
 def _acting(version: str, emulates: str) -> str:
-    """Return "1.37.0 as 1.36", or the version alone if it emulates nothing older."""
-    acts_as_itself = not emulates or version.startswith(f"{emulates}.")
-    return version if acts_as_itself else f"{version} as {emulates}"
+    """Return a label such as "1.37.0 as 1.36" for an emulated version, or else the plain
+    version."""
+    is_native = not emulates or version.startswith(f"{emulates}.")
+    return version if is_native else f"{version} as {emulates}"

@@ -1,1 +1,1 @@
-"""The page of `pawl serve`: who may do what, what stands where, and orders as plain forms."""
+"""The web UI of `pawl serve`: access control, cluster status pages and operator actions."""

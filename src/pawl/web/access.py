@@ -1,8 +1,8 @@
-"""Who asks for a page, and what they may do.
+"""Authentication and authorization for the web UI.
 
-The company's proxy signs people in and says in headers who they are. Headers are what anybody can
-write, so they count from the addresses in `page.trusted_proxies` alone; without a proxy, the web UI
-is read-only and available only on loopback.
+An authenticating reverse proxy signs users in and passes their identity in HTTP headers. Because
+any client can set headers, pawl trusts them only from the addresses in `page.trusted_proxies`.
+Without a proxy, the web UI is read-only and available only on loopback.
 """
 
 from __future__ import annotations
@@ -18,15 +18,16 @@ from pawl.model.settings.page import APPROVE, LOOK, OPERATE, PageConfig
 from pawl.model.text import line
 
 NOBODY = "root"
-"""A maker's name that anybody may have had."""
+"""A shared account name that does not identify the author of a plan."""
 
 
 class Forbidden(Exception):
-    """Why somebody may not have what they ask for, as a sentence for them."""
+    """The user is not authorized. The message is shown to the user."""
 
 
 class Visitor(msgspec.Struct, frozen=True, kw_only=True):
-    """`name` is "" for nobody; `roles` of look, approve and operate."""
+    """A user of the web UI. `name` is "" for an anonymous user; `roles` can contain "look",
+    "approve" and "operate"."""
 
     name: str = ""
     roles: frozenset[str] = frozenset({LOOK})
@@ -37,80 +38,94 @@ class Visitor(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def visitor(client: str, headers: Headers, page: PageConfig) -> Visitor:
-    """Return who asks, by the address of the connection and the headers of a trusted proxy. Raises
-    `Forbidden` for who may not even look, and for a header that comes twice: a proxy that adds its
-    own has left what the browser wrote."""
-    here = _is_loopback(client) and _is_here(headers.get("host", ""))
+    """Identify the user from the client address and the headers of a trusted proxy.
+
+    Raises:
+        Forbidden: The user has no read access, or an identity header occurs twice. A duplicate
+            means that the proxy appended its header instead of replacing the browser's.
+    """
+    is_local = _is_loopback(client) and _is_here(headers.get("host", ""))
     if not _among(client, page.trusted_proxies):
-        if here and not page.trusted_proxies:
+        if is_local and not page.trusted_proxies:
             return Visitor()
         raise Forbidden(
             "Open this page through the authenticating proxy (page.trusted_proxies)."
             if page.trusted_proxies
             else "Without page.trusted_proxies, this page is available only on localhost."
         )
-    if _is_loopback(client) and not here and "sec-fetch-site" not in headers:
-        # A site that leads its own name here (`_is_here`), through somebody's tunnel, may write any
-        # header but this one, which browsers set for https alone.
-        raise Forbidden("Open this page by https, through the company's proxy.")
+    if _is_loopback(client) and not is_local and "sec-fetch-site" not in headers:
+        # A DNS rebinding attack through an SSH tunnel (see `_is_here`) can forge any header except
+        # this one, which browsers send only over HTTPS.
+        raise Forbidden("Open this page over HTTPS, through the authenticating proxy.")
     for header in (page.user_header, page.groups_header):
         if len(headers.getlist(header)) > 1:
             raise Forbidden(
-                f"{header} came twice, and perhaps from the browser: let the proxy replace it."
+                f"The request has more than one {header} header. Configure the proxy to replace it."
             )
     name = line(_text(headers.get(page.user_header, ""))).strip()
     if not name:
-        raise Forbidden(f"The proxy says nobody's name in {page.user_header}: sign in first.")
-    said = _text(headers.get(page.groups_header, "")).split(",")
-    groups = frozenset(g.strip() for g in said) - {""}
+        raise Forbidden(f"The proxy sent no user name in {page.user_header}. Sign in first.")
+    group_names = _text(headers.get(page.groups_header, "")).split(",")
+    groups = frozenset(g.strip() for g in group_names) - {""}
     roles = {role for role in (APPROVE, OPERATE) if groups & set(getattr(page, role))}
     if roles or not page.look or groups & set(page.look):
         return Visitor(name=name, roles=frozenset({LOOK, *roles}), groups=groups)
-    raise Forbidden(f"{name} is in none of the groups that may look.")
+    raise Forbidden(f"{name} is not in any group that has read access.")
 
 
 def _text(header: str) -> str:
-    """Return a header as its proxy wrote it: UTF-8, which servers hand on as Latin-1."""
+    """Decode a header value as UTF-8. The proxy sends UTF-8, but the web server decodes it as
+    Latin-1."""
     return header.encode("latin-1", "replace").decode("utf-8", "replace")
 
 
 class Rights(msgspec.Struct, frozen=True, kw_only=True):
-    """What somebody may do with one cluster. `barred` says why they may not approve its plan, ""
-    when they may."""
+    """A user's permissions on one cluster. `barred` is the reason why the user cannot approve the
+    cluster's plan, or "" if approval is allowed."""
 
     operate: bool = False
-    barred: str = "Nobody is signed in."
+    barred: str = "You are not signed in."
 
 
 def rights(who: Visitor, wave: Wave | None, makers: Collection[str] | None) -> Rights:
-    """Return what somebody may do with a cluster of this wave, whose plan these people have made.
-    None: nobody is asked, for the team lets everybody approve their own."""
-    barred, people = "", None if makers is None else set(map(_person, makers))
+    """Return a user's permissions on a cluster.
+
+    Args:
+        who: The user.
+        wave: The cluster's wave, which can restrict approval to certain groups.
+        makers: The authors of the plan, who cannot approve it. None allows self-approval.
+    """
+    barred, author_names = "", None if makers is None else set(map(_person, makers))
     if not who.may(APPROVE):
-        barred = f"{who.name or 'Nobody who is signed in'} may not approve here."
-    elif wave is not None and wave.approve and not who.groups & set(wave.approve):
-        barred = f"Plans of {wave.name} are approved by {', '.join(wave.approve)}."
-    elif people is not None and (not people or NOBODY in people):
         barred = (
-            "Nobody knows who made this plan, and whoever did may not approve it: make it anew "
-            "with `pawl plan --by NAME`, which writes that down."
+            f"{who.name} does not have permission to approve plans."
+            if who.name
+            else "Sign in to approve this plan."
         )
-    elif people is not None and _person(who.name) in people:
-        barred = f"{who.name} made this plan; somebody else approves it."
+    elif wave is not None and wave.approve and not who.groups & set(wave.approve):
+        barred = f"Plans in {wave.name} must be approved by {', '.join(wave.approve)}."
+    elif author_names is not None and (not author_names or NOBODY in author_names):
+        barred = (
+            "The author of this plan is unknown, and authors cannot approve their own plans. "
+            "Create the plan again with `pawl plan --by NAME` to record its author."
+        )
+    elif author_names is not None and _person(who.name) in author_names:
+        barred = f"{who.name} created this plan, so another user must approve it."
     return Rights(operate=who.may(OPERATE), barred=barred)
 
 
 def _person(name: str) -> str:
-    """Return who it is without the machine or company: lea@laptop and Lea@example.com are one."""
+    """Return a user name in lowercase and without its domain, so that lea@laptop matches
+    Lea@example.com."""
     return name.partition("@")[0].casefold()
 
 
 def check_origin(headers: Mapping[str, str]) -> None:
-    """Raise `Forbidden` unless an order was given on this very page: browsers say in Sec-Fetch-Site
-    which site a form was on."""
+    """Protect against CSRF: raise `Forbidden` unless the Sec-Fetch-Site header shows a same-origin
+    request."""
     if headers.get("sec-fetch-site") != "same-origin":
         raise Forbidden(
-            "This order did not come from this page. Open the page itself, by https, and repeat it."
+            "This request did not come from the web UI. Open the web UI over HTTPS and try again."
         )
 
 
@@ -137,7 +152,9 @@ def _is_loopback(client: str) -> bool:
 
 
 def _is_here(host: str) -> bool:
-    """Return whether the page was asked for by an address or as localhost: another name that leads
-    here belongs to a site that wants to read this page in somebody's browser (DNS rebinding)."""
+    """Return whether the Host header is localhost or a loopback address.
+
+    Any other name that resolves to loopback indicates a DNS rebinding attack.
+    """
     name = host.rpartition(":")[0] if not host.endswith("]") and ":" in host else host
     return name == "localhost" or _is_loopback(name.strip("[]"))

@@ -1,4 +1,4 @@
-"""All clusters of a fleet, looked at again and again, for every view and viewer at once."""
+"""Poll all clusters of a fleet and share their status between all pages and users of the web UI."""
 
 from __future__ import annotations
 
@@ -31,142 +31,157 @@ from pawl.web.offers import held
 from pawl.web.watched import Watched
 
 EVERY = 0.5
-"""Seconds between two looks at the journals."""
+"""Seconds between polls of the clusters' journals."""
 SLICE = 0.01
-"""Seconds after which a look lets others go on: a thousand journals take a while at first, and the
-page is answered meanwhile."""
+"""Seconds after which a poll yields to the event loop, so that the web UI stays responsive while it
+first reads a thousand journals."""
 READ_EVERY = 5.0
-"""Seconds between two looks at fleet.yaml."""
+"""Seconds between checks for changes to fleet.yaml."""
 DECIDE_EVERY = 20.0
-"""Seconds after which the campaign is asked again, though every cluster stands as before."""
+"""Seconds between scheduler passes when no cluster's status has changed."""
 UNKNOWN = Wait(
-    "Nobody knows whether it is its turn: the campaign is being read, or cannot be, and "
-    "`pawl fleet status` says why."
+    "No scheduling decision is available yet. The fleet is still loading or cannot be read; "
+    "run `pawl fleet status` for details."
 )
 ALIKE = 12
-"""Runs beside which a plan is shown; the newest tell the most."""
+"""Number of most recent runs with which a plan is compared."""
 TELL_AFTER = 60.0
-"""Seconds for which something stands so before the page tells of it."""
+"""Seconds for which a cluster's status must persist before `pawl serve` sends a notification."""
 OLD = 86_400.0
-"""Seconds after which that a run is done is no news."""
+"""No notification is sent for a run that finished more than this many seconds ago."""
 TOLD = (*NEEDS_YOU, "done")
 NONE = Fleet(clusters=())
 ALL = Wave(name="all", clusters=("*",))
-"""The wave of a page that is to start runs, and was given none: one cluster after the other."""
+"""The wave that is used when `pawl serve` starts runs and fleet.yaml defines no waves. It upgrades
+one cluster at a time."""
 
 
 class Board:
-    """`version` grows whenever some cluster stands otherwise, and `news` is set, and replaced, when
-    anything was written. `answers` are those of the campaign, where fleet.yaml has `waves`;
-    `starts`: whether this page begins what they let. `mistake`: what is wrong with fleet.yaml,
-    while the page goes by what that said before."""
+    """The status of all clusters in a fleet, as the web UI shows it.
+
+    Attributes:
+        version: A counter that increases whenever the status of a cluster changes.
+        news: An event that is set, and then replaced, whenever displayed data changes.
+        answers: The scheduler's decisions, if fleet.yaml defines `waves`.
+        starts: Whether this server starts the runs that the scheduler allows.
+        mistake: The current error in fleet.yaml, or "". The last valid configuration stays in use.
+    """
 
     def __init__(
         self, clusters: Sequence[Watched], fleet: Fleet = NONE, *, starts: bool = False
     ) -> None:
         self.starts, self.mistake = starts, ""
         self.decided = time.time()
-        """When the campaign was asked last, or this began (Unix time)."""
+        """Unix time of the last scheduler pass, or of the server's start."""
         self._turned, self._otherwise = anyio.Event(), set[str]()
         self.version = 0
         self._show(fleet, clusters)
         self.news, self._looked = anyio.Event(), anyio.Event()
         self.closing = False
-        """Whether the server ends, and with it every stream."""
+        """Whether the server is shutting down, which ends all event streams."""
 
     @classmethod
     def of(cls, fleet: Fleet, *, starts: bool = False) -> Board:
-        """Return the board of a fleet. Raises ConfigError when two clusters have one name."""
+        """Create the dashboard for a fleet. Raises ConfigError if two clusters have the same
+        name."""
         fleet = _with_waves(fleet, starts=starts)
-        found = clusters_of(fleet).items()
-        return cls([Watched(file, name, fleet) for name, file in found], fleet, starts=starts)
+        files = clusters_of(fleet).items()
+        return cls([Watched(file, name, fleet) for name, file in files], fleet, starts=starts)
 
     def _show(self, fleet: Fleet, clusters: Iterable[Watched]) -> None:
-        """Show these clusters of a fleet. What its campaign answers is not known yet."""
+        """Replace the displayed fleet and its clusters, and discard the scheduler's decisions."""
         self.fleet = fleet
         self.clusters = {c.name: c for c in clusters}
         self.waves = {name: fleet.wave_of(name) for name in self.clusters}
         self.answers: dict[str, Answer] = {}
-        """Those of the campaign, without clusters that stand otherwise since."""
+        """The scheduler's decisions, except for clusters whose status has changed since."""
         self._members: tuple[Member, ...] = ()
         self._turns: dict[str, Forecast] | None = None
         self.version += 1
 
     async def keep_reading(self, read: Callable[[], Fleet], every: float = READ_EVERY) -> None:
-        """Go by what fleet.yaml says, whenever that changes; `read` returns it, or raises PawlError
-        while it has a mistake."""
+        """Reload fleet.yaml periodically and apply any changes.
+
+        `read` returns the parsed file, or raises PawlError if the file is invalid.
+        """
         while True:
             since = time.monotonic()
             try:
                 fleet = _with_waves(await to_thread.run_sync(read), starts=self.starts)
                 if fleet != self.fleet or any(c.renamed for c in self.clusters.values()):
                     await self._follow(fleet, await to_thread.run_sync(clusters_of, fleet))
-                mistake = ""
-            except Exception as error:  # whatever it is, the page goes on
-                mistake = str(error) if isinstance(error, PawlError) else repr(error)
-            if mistake != self.mistake:
-                print(f"pawl: {mistake or 'fleet.yaml is mended'}", file=sys.stderr)
-                self.mistake = mistake
+                problem = ""
+            except Exception as error:  # A reload error must not stop the web UI.
+                problem = str(error) if isinstance(error, PawlError) else repr(error)
+            if problem != self.mistake:
+                print(f"pawl: {problem or 'fleet.yaml is valid again'}", file=sys.stderr)
+                self.mistake = problem
                 self.version += 1
                 self.tell()
             await anyio.sleep(max(every, 20 * (time.monotonic() - since)))
 
     async def _follow(self, fleet: Fleet, files: Mapping[str, Path]) -> None:
-        """Show the clusters in these files from now on. Those that were shown stay open."""
-        before, shown = self.clusters, list[Watched]()
+        """Switch to a new set of clusters, keeping the journals of unchanged clusters open."""
+        before, current = self.clusters, list[Watched]()
         for name, file in files.items():
-            seen = before.get(name)
-            if seen is None or seen.path != file or seen.renamed:
-                seen = Watched(file, name, fleet)
-            seen.obey(fleet)
-            shown.append(seen)
-        self._show(fleet, shown)
+            cluster = before.get(name)
+            if cluster is None or cluster.path != file or cluster.renamed:
+                cluster = Watched(file, name, fleet)
+            cluster.obey(fleet)
+            current.append(cluster)
+        self._show(fleet, current)
         self.tell()
-        for seen in before.values():
-            if seen not in shown:
-                await seen.aclose()
+        for cluster in before.values():
+            if cluster not in current:
+                await cluster.aclose()
 
     async def look(self) -> None:
-        """Look at every cluster once."""
+        """Poll the journal of every cluster once."""
         now, since = time.time(), time.monotonic()
         before = self.version, sum(c.version for c in self.clusters.values())
         for cluster in self.clusters.values():
-            if self.clusters.get(cluster.name) is cluster:  # else it has gone meanwhile
+            if self.clusters.get(cluster.name) is cluster:  # A reload may have removed it.
                 self.version += await cluster.look(now)
             if time.monotonic() - since > SLICE:
                 await checkpoint()
                 since = time.monotonic()
         self._looked.set()
-        if turned := {c.name for c in self.clusters.values() if c.since == now}:
-            self._otherwise |= turned
-            self.answers = {n: a for n, a in self.answers.items() if n not in turned}
+        if changed := {c.name for c in self.clusters.values() if c.since == now}:
+            self._otherwise |= changed
+            self.answers = {n: a for n, a in self.answers.items() if n not in changed}
             self._turned.set()
         if self.closing or before != (self.version, sum(c.version for c in self.clusters.values())):
             self.tell()
 
     def tell(self) -> None:
-        """Wake all who wait for news."""
+        """Wake up all event streams that are waiting for an update."""
         self.news.set()
         self.news = anyio.Event()
 
     def answer(self, name: str) -> Answer | None:
-        """Return what the campaign says of a cluster, None where it has no say: there are no waves,
-        or its run has begun. One that the campaign could not be asked about waits."""
-        unasked = UNKNOWN if self.fleet.waves and not self.clusters[name].standing.run else None
-        return self.answers.get(name, unasked)
+        """Return the scheduler's decision for a cluster, or None if there are no waves or its run
+        has started.
+
+        If the scheduler has not evaluated the cluster yet, the decision is to wait.
+        """
+        default = UNKNOWN if self.fleet.waves and not self.clusters[name].standing.run else None
+        return self.answers.get(name, default)
 
     def held(self, name: str) -> str:
-        """Return why its campaign holds a cluster back, "" for nothing."""
+        """Return the reason why the scheduler is delaying a cluster, or "" if it is not."""
         return held(self.answer(name), self.clusters[name].standing)
 
     def why(self, name: str) -> str:
-        """Return what a cluster waits for: its campaign, or what its own journal says."""
+        """Return a cluster's status message, preferring the scheduler's reason if the cluster is
+        waiting."""
         standing = self.clusters[name].standing
         return (standing.kind == "waiting" and self.held(name)) or standing.why
 
     def turn(self, name: str) -> Forecast | None:
-        """Return when the turn of a cluster comes by the campaign's calendar; None where nobody can
-        tell. That of a thousand takes half a second, so it is made when somebody asks."""
+        """Return a cluster's predicted start and end in the rollout calendar, or None if unknown.
+
+        The calendar is computed on demand, because it takes half a second for a thousand clusters.
+        """
         if self._turns is None:
             entries = calendar(self.fleet.waves, self._members, time.time())
             self._turns = {
@@ -177,70 +192,76 @@ class Board:
         return self._turns.get(name)
 
     async def keep_deciding(self, launcher: Launcher | None) -> None:
-        """Ask the campaign which clusters may begin, again when one stands otherwise, and start
-        them with a `launcher`."""
-        landed: Landed = {}
+        """Run the scheduler periodically and after each status change. If a launcher is given,
+        start the runs that the scheduler allows."""
+        blocker_cache: Landed = {}
         await self._looked.wait()
         while True:
             since, self._turned, self._otherwise = time.monotonic(), anyio.Event(), set()
             try:
                 if launcher is not None:
                     go_on(self.clusters.values(), launcher)
-                answers = await self._ask(landed) if self.fleet.waves else {}
+                decisions = await self._ask(blocker_cache) if self.fleet.waves else {}
                 if launcher is not None:
-                    begin(self.clusters.values(), answers, launcher)
+                    begin(self.clusters.values(), decisions, launcher)
             except PawlError as error:
                 print(f"pawl: {error}", file=sys.stderr)
-            except Exception as error:  # whatever it is, the next question may be answered
-                print(f"pawl: the campaign stands still: {error!r}", file=sys.stderr)
-            rest = min(DECIDE_EVERY, 20 * (time.monotonic() - since))
-            await anyio.sleep(rest)
-            with anyio.move_on_after(DECIDE_EVERY - rest):
+            except Exception as error:  # The next scheduler pass may succeed.
+                print(f"pawl: the fleet scheduler failed: {error!r}", file=sys.stderr)
+            pause = min(DECIDE_EVERY, 20 * (time.monotonic() - since))
+            await anyio.sleep(pause)
+            with anyio.move_on_after(DECIDE_EVERY - pause):
                 await self._turned.wait()
 
     async def _ask(self, landed: Landed) -> dict[str, Answer]:
-        """Return the campaign's answers and keep them, but for clusters that stand otherwise since.
-        When it cannot be read the old ones are forgotten: what might begin then may have to wait by
-        now."""
-        found, answers, fleet = dict[str, Answer](), dict[str, Answer](), self.fleet
-        known: tuple[Member, ...] = ()
+        """Run the scheduler, then store and return its decisions for the clusters whose status has
+        not changed in the meantime.
+
+        If the fleet cannot be read, the previous decisions are discarded, because they may no
+        longer be safe.
+        """
+        all_decisions, current, fleet = dict[str, Answer](), dict[str, Answer](), self.fleet
+        snapshot: tuple[Member, ...] = ()
         try:
-            known = await members(fleet, self.clusters.values(), landed)
-            if fleet is self.fleet:  # else it has changed meanwhile
+            snapshot = await members(fleet, self.clusters.values(), landed)
+            if fleet is self.fleet:  # fleet.yaml may have been reloaded in the meantime.
                 self.decided = time.time()
-                found = answered(fleet, self.clusters.values(), known, self.decided)
-                answers = {n: a for n, a in found.items() if n not in self._otherwise}
+                all_decisions = answered(fleet, self.clusters.values(), snapshot, self.decided)
+                current = {n: a for n, a in all_decisions.items() if n not in self._otherwise}
         finally:
-            self._members, self._turns = known if found else (), None
+            self._members, self._turns = snapshot if all_decisions else (), None
             for cluster in self.clusters.values():
-                cluster.let(begin=isinstance(found.get(cluster.name), Begin))
-            if answers != self.answers:
-                self.answers = answers
+                cluster.let(begin=isinstance(all_decisions.get(cluster.name), Begin))
+            if current != self.answers:
+                self.answers = current
                 self.version += 1
                 self.tell()
-        return answers
+        return current
 
     async def keep_telling(self, launcher: Launcher) -> None:
-        """Tell people of what waits for them, has stopped or is done, and what no process drives:
-        one that lives tells of it itself."""
+        """Send notifications for clusters that need attention or have finished.
+
+        Clusters with a live runner process are skipped, because that process sends its own
+        notifications.
+        """
         while True:
             await anyio.sleep(TELL_AFTER)
-            for seen in self.clusters.values():
+            for cluster in self.clusters.values():
                 now = time.time()
-                settled = now - seen.since >= TELL_AFTER and not seen.alive
-                if seen.standing.kind not in TOLD or not settled or seen.standing == UNREAD:
+                settled = now - cluster.since >= TELL_AFTER and not cluster.alive
+                if cluster.standing.kind not in TOLD or not settled or cluster.standing == UNREAD:
                     continue
-                if seen.standing.kind == "done" and now - (seen.view.ended_at or 0.0) > OLD:
+                if cluster.standing.kind == "done" and now - (cluster.view.ended_at or 0.0) > OLD:
                     continue
                 try:
-                    if not launcher.lives(seen.session.state_dir):
+                    if not launcher.lives(cluster.session.state_dir):
                         url = self.fleet.page.url
-                        await tell(seen.session, seen.told, seen.standing, url)
-                except Exception as error:  # whatever it is, the page goes on
-                    print(f"pawl: {seen.name}: nobody was told: {error}", file=sys.stderr)
+                        await tell(cluster.session, cluster.told, cluster.standing, url)
+                except Exception as error:  # A notification error must not stop the web UI.
+                    print(f"pawl: {cluster.name}: notification failed: {error}", file=sys.stderr)
 
     async def keep_looking(self) -> None:
-        """Look until cancelled, then close what was opened."""
+        """Poll all clusters until the task is canceled, then close their journals."""
         try:
             while True:
                 await self.look()
@@ -251,41 +272,47 @@ class Board:
                     await cluster.aclose()
 
     def rows(self, only: str = "", named: str = "", wave: str = "") -> list[Watched]:
-        """Return the clusters of one kind of view ("needs" what a person must do, "" all) and one
-        wave ("" all) with `named` in their name; those that need somebody first."""
-        found = [
+        """Return the clusters that match the filters, with those that need attention first.
+
+        Args:
+            only: "needs" for clusters that need operator action, or "" for all.
+            named: A case-insensitive substring of the cluster name.
+            wave: The name of a wave, or "" for all.
+        """
+        matching = [
             c
             for c in self.clusters.values()
             if (only != "needs" or c.standing.kind in NEEDS_YOU)
             and named.lower() in c.name.lower()
             and wave in ("", _name(self.waves[c.name]))
         ]
-        return sorted(found, key=lambda c: (KINDS.index(c.standing.kind), c.name))
+        return sorted(matching, key=lambda c: (KINDS.index(c.standing.kind), c.name))
 
     def progress(self) -> list[tuple[str, Counter[Kind]]]:
-        """Return each wave in order, with how many of its clusters stand how."""
-        found = {w.name: Counter[Kind]() for w in self.fleet.waves}
+        """Return the name of each wave in order, with the number of its clusters in each status."""
+        counts = {w.name: Counter[Kind]() for w in self.fleet.waves}
         for cluster in self.clusters.values():
             if (wave := self.waves[cluster.name]) is not None:
-                found[wave.name][cluster.standing.kind] += 1
-        return list(found.items())
+                counts[wave.name][cluster.standing.kind] += 1
+        return list(counts.items())
 
     def landed(self, like: Plan) -> list[tuple[Plan, RunView]]:
-        """Return those of the newest runs that are done and had the same target as a plan, with
-        their plans."""
+        """Return the plan and state of recently completed runs that had the same target as the
+        given plan."""
         done = [c for c in self.clusters.values() if c.view.outcome == "done"]
         newest = sorted(done, key=lambda c: c.view.ended_at or 0.0, reverse=True)[:ALIKE]
-        found = []
+        runs = []
         for cluster in newest:
-            with suppress(PawlError):  # its plan is of a pawl that is too different
+            with suppress(PawlError):  # The plan is from an incompatible version of pawl.
                 plan = cluster.told.plan(cluster.view.plan)
                 if plan.target == like.target:
-                    found.append((plan, cluster.whole_view()))
-        return found
+                    runs.append((plan, cluster.whole_view()))
+        return runs
 
 
 def _with_waves(fleet: Fleet, *, starts: bool) -> Fleet:
-    """Return the fleet, with a wave if the page `starts` runs: only a campaign lets one begin."""
+    """Add a default wave if the server starts runs and the fleet has no waves, because only the
+    scheduler can start a run."""
     return replace(fleet, waves=(ALL,)) if starts and not fleet.waves else fleet
 
 

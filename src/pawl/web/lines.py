@@ -1,4 +1,4 @@
-"""What happened in a run, newest first, as `pawl run` prints it but with the time of day."""
+"""The log of a run for the web UI: the output of `pawl run` with timestamps, newest first."""
 
 from __future__ import annotations
 
@@ -13,11 +13,12 @@ from pawl.ports.journal import Journal
 from pawl.rules.windows import zone_of
 
 EVENTS = 400
-"""Newest events that are told; `pawl report` has all. Each costs a look at what is left to do."""
+"""Number of recent events in the web UI's run log; `pawl report` covers the entire run. The limit
+exists because formatting each event recomputes the remaining work."""
 
 
 class Lines:
-    """The newest lines of one run, as (time, text)."""
+    """The most recent log lines of one run, as (time, text)."""
 
     def __init__(self, run: str, plan: Plan, zone: str) -> None:
         self.run = run
@@ -27,7 +28,7 @@ class Lines:
         self._printer: PlainLines | None = None
 
     def read(self, journal: Journal) -> None:
-        """Take in what was written since the last call."""
+        """Add the journal events that were written since the last call."""
         events, self._mark = journal.since(self._mark, self.run)
         if self._printer is None:
             done = {e.step for e in events[:-EVENTS] if isinstance(e, StepDone)}

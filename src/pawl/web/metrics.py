@@ -1,4 +1,4 @@
-"""How clusters and their runs stand, for Prometheus."""
+"""Prometheus metrics for `pawl serve`: the status of each cluster and the progress of its run."""
 
 from __future__ import annotations
 
@@ -13,27 +13,27 @@ from pawl.web.watched import Watched
 
 PATH = "/metrics"
 LANES = 50
-"""Lanes of a prober that are told of one cluster, each a series for ever."""
+"""Maximum number of probe lanes that are exported per cluster, to limit label cardinality."""
 
 
 def exposition(board: Board) -> str:
-    """Return what `/metrics` of `pawl serve` answers."""
+    """Render the `/metrics` response of `pawl serve` in the Prometheus text format."""
     out, now = Exposition(), time.time()
     clusters = list(board.clusters.values())
-    out.family("pawl_build_info", "gauge", "The pawl that serves the page.")
+    out.family("pawl_build_info", "gauge", "Version of pawl.")
     out.sample(1, version=pawl.__version__)
     if any(board.waves.values()):
         name = "pawl_campaign_last_decision_timestamp_seconds"
-        out.family(name, "gauge", "When it was last decided which clusters may begin.")
+        out.family(name, "gauge", "Time of the last pass of the fleet scheduler.")
         out.sample(board.decided)
-    out.family("pawl_cluster_state", "gauge", "1 for the state in which a cluster is.")
+    out.family("pawl_cluster_state", "gauge", "Current state of the cluster (always 1).")
     for c in clusters:
         wave = board.waves[c.name]
         out.sample(1, cluster=c.name, wave=wave.name if wave else "", state=c.standing.kind)
     _runs(out, clusters, now)
     for name, text, value in (
-        ("pawl_run_requests_total", "Requests that the prober has sent.", "requests"),
-        ("pawl_run_requests_failed_total", "Requests of it that have failed.", "failed"),
+        ("pawl_run_requests_total", "Number of probe requests sent.", "requests"),
+        ("pawl_run_requests_failed_total", "Number of probe requests that failed.", "failed"),
     ):
         out.family(name, "counter", text)
         for c in clusters:
@@ -43,25 +43,25 @@ def exposition(board: Board) -> str:
 
 
 def _runs(out: Exposition, clusters: list[Watched], now: float) -> None:
-    """Tell the runs that are not over: what one of those was stays in Prometheus."""
-    begun = [c for c in clusters if c.standing.steps and c.standing.run]
-    runs = [(c.name, *found) for c in begun if (found := c.to_do(now))]
+    """Add the metrics of unfinished runs. Prometheus retains the history of finished runs."""
+    started = [c for c in clusters if c.standing.steps and c.standing.run]
+    runs = [(c.name, *pending) for c in started if (pending := c.to_do(now))]
     for name, text, value in (
-        ("pawl_run_steps", "Steps of the plan.", lambda plan, _: len(plan.steps)),
-        ("pawl_run_steps_done", "Steps that are done.", lambda _, view: len(view.done)),
+        ("pawl_run_steps", "Number of steps in the plan.", lambda plan, _: len(plan.steps)),
+        ("pawl_run_steps_done", "Number of completed steps.", lambda _, view: len(view.done)),
         (
             "pawl_run_predicted_duration_seconds",
-            "How long the run takes by its plan.",
+            "Predicted duration of the run.",
             lambda plan, _: wall_seconds(plan.steps),
         ),
         (
             "pawl_run_duration_seconds",
-            "How long it has worked; waits for people and windows do not count.",
+            "Working time of the run, excluding waits for operators and maintenance windows.",
             lambda _, view: worked_seconds(view, now),
         ),
         (
             "pawl_run_last_progress_timestamp_seconds",
-            "When a step began or ended last.",
+            "Time when a step last started or ended.",
             lambda _, view: _progress(view),
         ),
     ):

@@ -1,4 +1,4 @@
-"""What users notice during a run, read from what the prober writes meanwhile."""
+"""Measure the user impact of a run live, by tailing the prober's output."""
 
 from __future__ import annotations
 
@@ -12,17 +12,18 @@ from pawl.report.evidence import EtcdWrite, Request, parse
 from pawl.report.measured import INTERNAL
 
 SECONDS = 10
-"""Width of one point of the picture."""
+"""Time span of one point in the latency chart."""
 POINTS = 720
-"""Points that are kept: two hours."""
+"""Number of chart points that are kept per probe lane, which covers two hours."""
 AT_ONCE = 1_000_000
-"""Bytes that are read at once: 50 ms of work, for which the page answers nobody."""
+"""Bytes of prober output to read per call. Parsing them blocks the web UI for about 50 ms."""
 MOST = 32 * AT_ONCE
-"""Bytes that are read in all, from the end, when the page begins to read."""
+"""Maximum amount of existing prober output, counted from the end, that the web UI reads
+initially."""
 
 
 class Point(msgspec.Struct):
-    """Requests from `at` on: how many, how many failed, and the slowest of them."""
+    """The request count, failure count and maximum latency for the period that starts at `at`."""
 
     at: int
     requests: int = 0
@@ -36,9 +37,13 @@ class Point(msgspec.Struct):
 
 
 class Noticed:
-    """Reads what is new of the newest prober. `lanes`: all that was sent on each lane since that
-    one began. `counted`: the same of what was written since the first reading: after a restart of
-    the page the old failures are no new ones."""
+    """Incrementally aggregates the output of a cluster's most recent prober.
+
+    Attributes:
+        lanes: The totals for each probe lane since the prober started.
+        counted: The totals since the web UI first read the output. Prometheus counters use these,
+            so that old failures are not counted again after `pawl serve` restarts.
+    """
 
     def __init__(self, prober: Prober | None = None) -> None:
         self._prober = prober
@@ -50,10 +55,10 @@ class Noticed:
         self._caught_up = False
 
     def read(self) -> bool:
-        """Take in the next part of what was written since, and return whether there was any."""
+        """Process the next chunk of prober output, and return whether there was any."""
         try:
             data, caught_up = self._next()
-        except (PawlError, OSError):  # it is read later
+        except (PawlError, OSError):  # The next poll retries.
             return False
         for record in parse(data.splitlines()):
             if isinstance(record, Request) and record.lane not in INTERNAL:
@@ -64,7 +69,8 @@ class Noticed:
         return bool(data)
 
     def _next(self) -> tuple[bytes, bool]:
-        """Return the next whole lines, and whether there were no more."""
+        """Return the next complete lines of prober output, and whether the end of the output was
+        reached."""
         newest = self._prober.newest() if self._prober else None
         if self._prober is None or newest is None:
             return b"", False
@@ -90,10 +96,11 @@ class Noticed:
             counted.add(record)
 
     def curve(self) -> dict[str, list[object]]:
-        """Return the columns of the picture: times, then the slowest request of each lane."""
+        """Return the data series of the latency chart: the timestamps, then the maximum latency of
+        each probe lane."""
         times = sorted({p.at for points in self._points.values() for p in points})
-        found: dict[str, list[object]] = {"at": list(times)}
+        series: dict[str, list[object]] = {"at": list(times)}
         for lane, points in sorted(self._points.items()):
             slowest = {p.at: round(p.worst_ms, 1) for p in points}
-            found[lane] = [slowest.get(t) for t in times]
-        return found
+            series[lane] = [slowest.get(t) for t in times]
+        return series

@@ -1,6 +1,7 @@
-"""What somebody may order of a cluster now, and what each order would start, and when.
+"""Determine which operator actions the web UI offers for a cluster, and describe their effects.
 
-A button is pressed at 23:00 by somebody who was woken: the sentence beside it says what follows.
+Each button has a description of what will happen and when, because an on-call operator may have
+little context.
 """
 
 from __future__ import annotations
@@ -15,23 +16,29 @@ from pawl.rules.standing import Standing
 from pawl.rules.windows import DAY, FOREVER, near
 
 SOON = 60.0
-"""Seconds from now that count as at once."""
+"""A run that starts within this many seconds is described as starting immediately."""
 
 
 def held(campaign: Answer | None, standing: Standing) -> str:
-    """Return why its campaign holds a cluster back that has not begun, "" for nothing: an approval
-    that is missing is none of that."""
-    waits = isinstance(campaign, Wait) and not standing.run and campaign.why != standing.why
-    return campaign.why if waits and campaign else ""
+    """Return the reason why the scheduler is delaying a cluster that has not started, or "". A
+    missing approval does not count as a delay."""
+    is_delayed = isinstance(campaign, Wait) and not standing.run and campaign.why != standing.why
+    return campaign.why if is_delayed and campaign else ""
 
 
 class Situation(msgspec.Struct, frozen=True, kw_only=True):
-    """A cluster with the plan that counts now, and the view of its run. `when`: when that begins
-    and is done by prediction, None where nobody can tell.
+    """The state of a cluster that determines which operator actions are available.
 
-    `alive`: a process works on the run; `launched`: one waits to begin it. `campaign` is what the
-    campaign answers, and `starts` whether this page, or a worker, starts what that lets. `workers`:
-    there are some, which take up by themselves what has begun."""
+    Attributes:
+        plan: The current plan.
+        view: The state of the plan's run.
+        when: The predicted start and end of the run, or None if unknown.
+        alive: Whether a process is executing the run.
+        launched: Whether a process is waiting to start the run.
+        campaign: The scheduler's decision for the cluster.
+        starts: Whether this server or a fleet worker starts the runs that the scheduler allows.
+        workers: Whether the fleet has workers, which resume started runs automatically.
+    """
 
     plan: Plan
     view: RunView
@@ -47,25 +54,37 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def times(self) -> str:
-        """Return "begins at once, done by about 22:00 CET; it must stop by 23:00 CET", "" where
-        nobody can tell."""
+        """Describe when the run starts and ends, or return "" if that is unknown.
+
+        Example: "starts immediately, done by about 22:00 CET; it must stop by 23:00 CET".
+        """
         when = self.when
         if when is None or held(self.campaign, self.standing):
             return ""
-        begins, ends, closes, again = (
+        begins, ends, closes, resumes = (
             near(moment, self.now, self.zone) if moment and moment < FOREVER else ""
             for moment in (when.begins, when.ends, when.closes, when.again)
         )
-        begins = "at once" if when.begins < self.now + SOON else begins
-        told = f"{'goes on' if self.view.run else 'begins'} {begins}"
-        if again:
-            return f"{told}, must stop by {closes}, and goes on {again}, done by about {ends}"
+        begins = "immediately" if when.begins < self.now + SOON else begins
+        start_text = f"{'resumes' if self.view.run else 'starts'} {begins}"
+        if resumes:
+            return (
+                f"{start_text}, must stop by {closes}, and resumes {resumes}, done by about {ends}"
+            )
         stops = f"; it must stop by {closes}" if when.closes < when.ends + DAY else ""
-        return f"{told}, done by about {ends}{stops}"
+        return f"{start_text}, done by about {ends}{stops}"
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
-    """An order with its button, what follows when it is pressed, and the question for a reason."""
+    """A button for an operator action in the web UI.
+
+    Attributes:
+        order: The name of the action in the URL.
+        label: The text on the button.
+        follows: A description of what the action does.
+        reason: The label of the input field for a reason, or "" if there is no such field.
+        needed: Whether the operator must enter a reason.
+    """
 
     order: str
     label: str
@@ -75,90 +94,94 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def offers(s: Situation) -> tuple[Offer, ...]:
-    """Return the orders that make sense now, the one that is most likely meant first."""
+    """Return the operator actions that are currently available, most likely action first."""
     if s.standing.kind in ("done", "idle"):
         return ()
-    found = [_pause(s)] if s.alive and not s.view.paused else _starts(s)
-    return (*found, _abort(s)) if s.view.run else tuple(found)
+    buttons = [_pause(s)] if s.alive and not s.view.paused else _starts(s)
+    return (*buttons, _abort(s)) if s.view.run else tuple(buttons)
 
 
 def after_approval(s: Situation) -> str:
-    """Return what an approval starts by itself, and when."""
+    """Describe whether and when the run will start after the plan is approved."""
     if s.alive or s.launched:
-        return f"A process waits for it. {after_start(s)}"
+        return f"A pawl process is waiting for this approval. {after_start(s)}"
     if why := held(s.campaign, s.standing):
-        begins = "it begins by itself" if s.starts else "`pawl fleet run` begins it"
-        return f"Nothing starts yet. {why} Then {begins}."
+        begins = "it starts automatically" if s.starts else "`pawl fleet run` starts it"
+        return f"The run will not start yet. {why} After that, {begins}."
     if s.campaign is not None and s.starts:
-        return f"It begins by itself. {after_start(s)}"
-    return "An approval alone starts nothing: somebody must run it afterwards."
+        return f"The upgrade starts automatically. {after_start(s)}"
+    return "Approving does not start the run. You must start it afterward."
 
 
 def after_start(s: Situation) -> str:
-    """Return when a run that is started now works, and until when."""
-    return f"The run {s.times}." if s.times else "It waits until a window is long enough."
+    """Describe when a run that is launched now will start and finish."""
+    if s.times:
+        return f"The run {s.times}."
+    return "The run waits for a maintenance window that is long enough."
 
 
 def _pause(s: Situation) -> Offer:
-    at_work = ", ".join(s.view.running)
-    finished = f"{at_work} is finished first; then nothing" if at_work else "Nothing"
+    running_steps = ", ".join(s.view.running)
+    prefix = f"pawl finishes {running_steps} first. After that, no" if running_steps else "No"
     return Offer(
         order="pause",
         label="Pause at the next safe point",
-        follows=f"{finished} more begins until somebody resumes. Users notice nothing of it.",
-        reason="Because",
+        follows=f"{prefix} step starts until you resume the run. Pausing has no user impact.",
+        reason="Reason",
     )
 
 
 def _starts(s: Situation) -> list[Offer]:
-    """Return the orders that have a process work on a run that none works on."""
-    found = []
+    """Return the actions that start or resume a run that no process is executing."""
+    buttons = []
     outcomes = ("failed", "interrupted") if s.workers else ("failed",)
     stopped = bool(s.view.paused) or s.view.outcome in outcomes
     if s.launched and not s.view.run:
-        pass  # a process waits already, for the window or an approval
+        pass  # A process is already waiting for the maintenance window or an approval.
     elif stopped:
         done = sum(s.view.step(step.id).done for step in s.plan.steps)
-        following = next((p.id for p in s.plan.steps if not s.view.step(p.id).done), "")
-        found.append(
+        next_step = next((p.id for p in s.plan.steps if not s.view.step(p.id).done), "")
+        buttons.append(
             Offer(
                 order="resume",
                 label="Resume",
-                follows=f"Fix the reason first. It goes on after {done} of {len(s.plan.steps)} "
-                f"steps, with {following}, and tries each step anew.",
+                follows=f"Fix the cause first. The run resumes with {next_step}, after {done} of "
+                f"{len(s.plan.steps)} steps, and retries failed steps.",
             )
         )
     elif s.workers or (s.view.run and s.standing.kind == "waiting"):
-        pass  # they go on with it, and begin it when it is its turn; or a process does, or cron
+        pass  # A worker, a waiting process or a cron job starts or resumes the run.
     elif "plan" not in s.standing.asks and not (isinstance(s.campaign, Wait) and not s.view.run):
-        found.append(
+        buttons.append(
             Offer(
-                order="run", label="Start it", follows=f"Nothing works on it yet. {after_start(s)}"
+                order="run", label="Start", follows=f"No process is running yet. {after_start(s)}"
             )
         )
-    others = s.standing.kind == "waiting" and (s.workers or isinstance(s.campaign, Wait))
-    closed = s.when is None or s.when.begins > s.now + SOON
-    free = s.standing.kind in ("waiting", "stopped") and not (stopped or s.view.aborted)
-    if others or (free and closed):
-        found.append(
+    waits_for_scheduler = s.standing.kind == "waiting" and (
+        s.workers or isinstance(s.campaign, Wait)
+    )
+    outside_window = s.when is None or s.when.begins > s.now + SOON
+    can_start = s.standing.kind in ("waiting", "stopped") and not (stopped or s.view.aborted)
+    if waits_for_scheduler or (can_start and outside_window):
+        buttons.append(
             Offer(
                 order="run-now",
                 label="Run now",
-                follows="It begins at once, whatever windows, freezes and waves say, and is not "
-                "held by them until it is over.",
-                reason="Outside of its windows, because",
+                follows="The run starts immediately and ignores maintenance windows, freezes and "
+                "waves until it ends.",
+                reason="Reason for overriding the schedule",
                 needed=True,
             )
         )
-    return found
+    return buttons
 
 
 def _abort(s: Situation) -> Offer:
     return Offer(
         order="abort",
-        label="Abort and give back",
-        follows="It ends this run for good, and gives back what it took: closed nodes, API servers "
-        "that are out of the load balancer. What is upgraded stays upgraded.",
-        reason="End it for good, because",
+        label="Abort and revert temporary changes",
+        follows="This ends the run permanently, uncordons nodes and returns API servers to the "
+        "load balancer. Upgraded components are not rolled back.",
+        reason="Reason for aborting",
         needed=True,
     )

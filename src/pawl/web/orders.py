@@ -1,5 +1,8 @@
-"""What a person orders on the page. It goes through the journal, as the commands do, with the name
-that the company's proxy gave; what has to run then runs as a process of its own."""
+"""Perform the operator actions that are submitted through the web UI.
+
+Like the CLI commands, each action is written to the journal, under the user name from the
+authenticating proxy. Any resulting run executes in a separate process.
+"""
 
 from __future__ import annotations
 
@@ -25,37 +28,51 @@ def obey(
     launcher: Launcher,
     campaign: Answer | None = None,
 ) -> None:
-    """Do what a form orders of a cluster, in the name of `by`. Raises `Forbidden` for who has no
-    right to it. Raises PawlError, and does nothing, when it is about a plan or a run that is not
-    the present one: the page was old. What its `campaign` holds back is begun by an order to run
-    now alone, which has a reason."""
+    """Perform an operator action from a web form on a cluster.
+
+    A run that the scheduler is delaying can only be started with "run-now", which requires a
+    reason.
+
+    Args:
+        order: The name of the action, one of `ORDERS`.
+        seen: The cluster.
+        form: The submitted form fields.
+        by: The name of the user.
+        rights: The user's permissions on the cluster.
+        launcher: Starts the run if necessary.
+        campaign: The scheduler's decision for the cluster.
+
+    Raises:
+        Forbidden: The user lacks permission for the action.
+        PawlError: The form refers to an outdated plan or run. Nothing is changed.
+    """
     if order == "approve" and rights.barred:
         raise Forbidden(rights.barred)
     if order != "approve" and not rights.operate:
-        raise Forbidden(f"{by or 'Nobody who is signed in'} may not operate here.")
+        raise Forbidden(f"{by or 'An anonymous user'} does not have permission to operate runs.")
     session, why = seen.session, form.get("why", "").strip()
-    stands = seen.standing
+    current = seen.standing
     newer = seen.newer if order == "approve" else ""
-    digest = newer if form.get("plan") == newer else stands.plan
-    present = {"plan": digest, "run": stands.run}
-    for what in ("plan",) if order == "approve" else ("plan", "run"):
-        if not digest or form.get(what, "") != present[what]:
+    digest = newer if form.get("plan") == newer else current.plan
+    expected = {"plan": digest, "run": current.run}
+    for field in ("plan",) if order == "approve" else ("plan", "run"):
+        if not digest or form.get(field, "") != expected[field]:
             raise PawlError(
-                f"The cluster has another {what} since this page was loaded. Look at that first."
+                f"The cluster's {field} has changed since this page was loaded. Reload the page."
             )
     if order == "approve" and (doubt := seen.doubted()) and form.get("name") == doubt.run:
         orders.accept(session, doubt, by=by, why=why)
         return
-    run, plan = stands.run, session.journal.plan(digest)
+    run, plan = current.run, session.journal.plan(digest)
     if order in ("pause", "resume", "abort") and not run:
-        raise PawlError("Nothing of this plan has begun.")
+        raise PawlError("This plan has not been started.")
     match order:
         case "approve":
             orders.approve(session, plan, form.get("name", "plan"), by=by, why=why)
             if form.get("run") and rights.operate and not isinstance(campaign, Wait):
                 _launch(seen, plan, launcher)
         case "run" if isinstance(campaign, Wait) and not run:
-            raise PawlError(f"{campaign.why} To begin before its turn, run it now, with a reason.")
+            raise PawlError(f'{campaign.why} To start earlier, use "Run now" and give a reason.')
         case "run":
             _launch(seen, plan, launcher)
         case "run-now":
@@ -64,9 +81,7 @@ def obey(
         case "pause":
             orders.pause(session, run, why=why, by=by)
         case "resume" if form.get("resumes") != str(seen.view.resumes):
-            raise PawlError(
-                "Somebody has resumed it since this page was loaded. Look how it stands."
-            )
+            raise PawlError("The run has been resumed since this page was loaded. Reload the page.")
         case "resume":
             orders.resume(session, run, by=by)
             _launch(seen, plan, launcher)
@@ -76,8 +91,8 @@ def obey(
 
 
 def _launch(seen: Watched, plan: Plan, launcher: Launcher) -> None:
-    """Start the run, unless some process drives it already: that one reads the journal, and so do
-    the workers of a fleet."""
+    """Launch the run unless a live process or the fleet workers will pick up the action from the
+    journal."""
     if not seen.alive and not seen.session.config.store:
         launcher.run(seen.path, seen.session.state_dir, seen.standing.run or plan.digest)
         seen.judge()

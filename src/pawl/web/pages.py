@@ -1,8 +1,8 @@
-"""The three views: the fleet, one cluster's run, and a plan to approve.
+"""Render the three pages of the web UI: the fleet overview, a cluster's run, and a plan to approve.
 
-Each is a few parts with an id. A browser gets all of them at first, and later only those that have
-changed, so what somebody is typing stays. Everything is escaped, by Jinja for HTML and by `plain`
-for what steers a reader's eyes.
+Each page consists of fragments with an ID. The browser first receives all fragments and later only
+those that changed, which preserves text that the user is typing. Jinja escapes HTML, and `plain`
+escapes control characters that could mislead the reader.
 """
 
 from __future__ import annotations
@@ -42,23 +42,25 @@ from pawl.web.offers import Situation, after_approval, after_start, offers
 from pawl.web.watched import Watched
 
 ROWS = 50
-"""Clusters on one page: all of a thousand would be half a megabyte."""
+"""Number of clusters per page of the overview. A thousand rows would be half a megabyte."""
 NEXT = 4
 WORDS: dict[Kind, tuple[str, str]] = {
     "failed": ("✗", "failed"),
     "stopped": ("!", "stopped"),
     "paused": ("‖", "paused"),
-    "approval": ("?", "needs an approval"),
-    "running": ("▶", "at work"),
-    "waiting": ("◦", "waits"),
+    "approval": ("?", "needs approval"),
+    "running": ("▶", "running"),
+    "waiting": ("◦", "waiting"),
     "idle": ("·", "nothing planned"),
     "done": ("✓", "done"),
 }
-"""A mark and a word for each kind: colour alone tells nobody who does not see it."""
+"""A symbol and a label for each cluster status, so that the status is not conveyed by color
+alone."""
 
 
 class Page(msgspec.Struct, frozen=True, kw_only=True):
-    """`parts` by their id, ready as HTML, and the template that says where they go."""
+    """A page of the web UI: its rendered HTML fragments by ID, and the template that arranges
+    them."""
 
     title: str
     template: str
@@ -66,8 +68,14 @@ class Page(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Choice(msgspec.Struct, frozen=True, kw_only=True):
-    """Which clusters somebody wants to see: "needs" those that need somebody, those of a wave, with
-    `named` in their name; from the `first` on."""
+    """The filter and pagination settings of the fleet overview.
+
+    Attributes:
+        only: "needs" to show only clusters that need operator action.
+        wave: The name of the wave to show, or "" for all.
+        named: A substring of the cluster name.
+        first: The index of the first cluster to show.
+    """
 
     only: str = ""
     wave: str = ""
@@ -77,8 +85,8 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
 
 @pass_context
 def _shown(context: Context, value: object) -> object:
-    """Return text with its control characters escaped, and each pawl command in it with the
-    options in `given`, such as --config."""
+    """Escape the control characters in a template value, and add the cluster's options, such as
+    --config, to each pawl command in it."""
     if not isinstance(value, str) or isinstance(value, Markup):
         return value
     return plain(completed(value, context.get("given", {})))
@@ -98,19 +106,19 @@ _TEMPLATES.globals.update(words=WORDS, needs_you=NEEDS_YOU)
 
 
 def render(template: str, /, **values: object) -> str:
-    """Return a template of templates/ with these values."""
+    """Render a template from the templates directory with the given values."""
     return _TEMPLATES.get_template(template).render(values)
 
 
 def fleet(board: Board, choice: Choice) -> Page:
-    """Return the clusters that need somebody first, with the sentence of each."""
+    """Render the fleet overview, listing the clusters that need attention first."""
     rows = board.rows(choice.only, choice.named, choice.wave)
     counts = Counter(c.standing.kind for c in board.clusters.values())
     needs = sum(counts[k] for k in NEEDS_YOU)
-    title = f"{counted(needs, 'cluster', 'need')} you" if needs else "Nothing needs you"
+    title = f"{counted(needs, 'cluster', 'need')} attention" if needs else "No action needed"
     now = time.time()
-    shown_now = rows[choice.first : choice.first + ROWS]
-    lines = [_row(c.name, c.standing, board.why(c.name), _when(board, c, now)) for c in shown_now]
+    visible = rows[choice.first : choice.first + ROWS]
+    lines = [_row(c.name, c.standing, board.why(c.name), _when(board, c, now)) for c in visible]
     return Page(
         title=f"{title} - pawl",
         template="fleet.html",
@@ -125,7 +133,7 @@ def fleet(board: Board, choice: Choice) -> Page:
             ),
             **{f"row-{n}": lines[n] if n < len(lines) else "" for n in range(ROWS)},
             "more": render(
-                "more.html",
+                "pagination.html",
                 choice=choice,
                 found=len(rows),
                 size=ROWS,
@@ -141,12 +149,13 @@ def _row(name: str, standing: Standing, why: str, when: str) -> str:
 
 
 def situation(board: Board, seen: Watched, *, launched: bool) -> Situation | None:
-    """Return what decides about orders; None where nothing is planned."""
+    """Return the state that determines a cluster's available actions, or None if it has no pending
+    plan."""
     now, workers = time.time(), bool(seen.session.config.store)
-    found = seen.to_do(now)
-    if found is None or seen.mistake:
+    pending = seen.to_do(now)
+    if pending is None or seen.mistake:
         return None
-    plan, view = found
+    plan, view = pending
     return Situation(
         plan=plan,
         view=view,
@@ -163,15 +172,16 @@ def situation(board: Board, seen: Watched, *, launched: bool) -> Situation | Non
 
 
 def cluster(board: Board, seen: Watched, rights: Rights, *, launched: bool) -> Page:
-    """Return what happens in one cluster now, what comes next, and which way back is open."""
+    """Render a cluster's page: the current and upcoming steps, the user impact and the rollback
+    path."""
     view = seen.whole_view()
     plan = seen.told.plan(view.plan) if view.plan else None
     steps: tuple[Step, ...] = plan.steps if plan else ()
     done = [s for s in steps if view.step(s.id).done]
     running = [s for s in steps if view.step(s.id).running]
-    present, lanes = situation(board, seen, launched=launched), seen.noticed.lanes
-    told, over = news(seen.standing, view), not seen.standing.steps
-    planned = present.plan if present else plan
+    context, lanes = situation(board, seen, launched=launched), seen.noticed.lanes
+    update, is_finished = news(seen.standing, view), not seen.standing.steps
+    planned = context.plan if context else plan
     values = {
         "given": {"--config": str(seen.path)},
         "name": seen.name,
@@ -182,50 +192,50 @@ def cluster(board: Board, seen: Watched, rights: Rights, *, launched: bool) -> P
         "goal": what(planned) if planned else "",
         "running": running,
         "coming": [s for s in steps if s not in done and s not in running][:NEXT],
-        "back": done[-1].exit if done and not over else None,
-        "over": over,
-        "newer": seen.newer if present else "",
+        "back": done[-1].exit if done and not is_finished else None,
+        "over": is_finished,
+        "newer": seen.newer if context else "",
         "lanes": sorted(lanes.items()),
         "sent": sum(lane.requests for lane in lanes.values()),
         "failed": sum(lane.failed for lane in lanes.values()),
         "slowest": max((lane.worst_ms for lane in lanes.values()), default=0.0),
-        "offers": offers(present) if present and rights.operate else (),
+        "offers": offers(context) if context and rights.operate else (),
         "launched": launched,
         "alive": seen.alive,
-        "command": told.command if told else "",
+        "command": update.command if update else "",
     }
     return Page(
         title=f"{seen.name}: {WORDS[seen.standing.kind][1]} - pawl",
         template="cluster.html",
         parts={
-            "now": render("now.html", **values),
-            "orders": render("orders.html", **values),
+            "now": render("status.html", **values),
+            "orders": render("actions.html", **values),
             "steps": render("steps.html", **values),
-            "noticed": render("noticed.html", **values),
+            "noticed": render("user_impact.html", **values),
             "lines": render(
-                "lines.html", lines=seen.lines(), zone=seen.zone, given=values["given"]
+                "run_log.html", lines=seen.lines(), zone=seen.zone, given=values["given"]
             ),
         },
     )
 
 
 def plan(board: Board, seen: Watched, made: Plan, rights: Rights, *, launched: bool) -> Page:
-    """Return a plan as who approves it must see it: when, what users notice, what is final."""
-    present = situation(board, seen, launched=launched)
-    if present is not None and present.plan.digest != made.digest:
-        present = None
-    said = Counter(s.disruption for s in made.steps if s.disruption not in ("", "none"))
-    likeness, doubt = compare(made, board.landed(made)), seen.doubted()
-    times = present.times if present else ""
-    if present and not times:  # its campaign holds it
-        turn = replace(present, when=board.turn(seen.name), campaign=None).times
-        times = turn and f"{turn}, if all before it goes as predicted"
-    follows = after_approval(present) if present else ""
+    """Render a plan for approval, with its timing, user impact and points of no return."""
+    context = situation(board, seen, launched=launched)
+    if context is not None and context.plan.digest != made.digest:
+        context = None
+    impacts = Counter(s.disruption for s in made.steps if s.disruption not in ("", "none"))
+    comparison, doubt = compare(made, board.landed(made)), seen.doubted()
+    times = context.times if context else ""
+    if context and not times:  # The scheduler is delaying the run.
+        scheduled = replace(context, when=board.turn(seen.name), campaign=None).times
+        times = scheduled and f"{scheduled}, if the preceding upgrades finish as predicted"
+    approval_effect = after_approval(context) if context else ""
     if replaces := made.digest == seen.newer:
         approved = seen.standing.plan[:8]
-        follows = f"It then takes the place of plan {approved}, which is approved."
-    startable = present and not (launched or present.alive or isinstance(present.campaign, Wait))
-    final = [
+        approval_effect = f"Once approved, this plan replaces the approved plan {approved}."
+    startable = context and not (launched or context.alive or isinstance(context.campaign, Wait))
+    irreversible = [
         (number, s.action)
         for number, s in enumerate(made.steps, 1)
         if isinstance(s.action, PointOfNoReturn)
@@ -238,35 +248,36 @@ def plan(board: Board, seen: Watched, made: Plan, rights: Rights, *, launched: b
         "seconds": wall_seconds(made.steps),
         "times": times,
         "current": replaces or made.digest == seen.standing.plan,
-        "asks": ("plan",) if replaces else seen.standing.asks if present else (),
-        "doubt": doubt if doubt and doubt.plan == made.digest and not present else None,
-        "disruptions": sorted(said.items(), key=lambda d: d[0].startswith("none")),
-        "final": final,
+        "asks": ("plan",) if replaces else seen.standing.asks if context else (),
+        "doubt": doubt if doubt and doubt.plan == made.digest and not context else None,
+        "disruptions": sorted(impacts.items(), key=lambda d: d[0].startswith("none")),
+        "final": irreversible,
         "stops": approvals.asked(made)[1:],
-        "loses": {action.approval: action.loses for _, action in final},
+        "loses": {action.approval: action.loses for _, action in irreversible},
         "findings": _merged(made.findings),
-        "likeness": likeness,
-        "new": _merged(likeness.findings),
+        "likeness": comparison,
+        "new": _merged(comparison.findings),
         "rights": rights,
-        "follows": follows,
-        "starts": after_start(present) if present and startable else "",
+        "follows": approval_effect,
+        "starts": after_start(context) if context and startable else "",
     }
     return Page(
         title=f"Plan {made.digest[:8]} for {seen.name} - pawl",
         template="plan.html",
-        parts={"plan": render("made.html", **values), "answer": render("answer.html", **values)},
+        parts={"plan": render("plan_details.html", **values), "answer": render("approval.html", **values)},
     )
 
 
 def _merged(findings: Sequence[Finding]) -> list[tuple[str, str]]:
-    """Return findings as (subject, text); those that say the same of many objects are one."""
+    """Return findings as (subject, text), merging those that have the same message for several
+    objects."""
     return merge_similar(
         (f"{f.code} {f.subject}", f"{f.message} {f.waived or f.remedy}") for f in findings
     )
 
 
 def _when(board: Board, seen: Watched, now: float) -> str:
-    """Return when a cluster's run is done by prediction, "" where nobody can tell."""
+    """Return a sentence with the predicted end of a cluster's run, or "" if it is unknown."""
     stopped = seen.standing.kind == "stopped"
     if stopped or board.held(seen.name) or (times := seen.forecast(now)) is None:
         return ""

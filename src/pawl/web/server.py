@@ -1,4 +1,4 @@
-"""The page as a web application: routes, headers, and the stream of what has changed."""
+"""The ASGI application of the web UI: routes, security headers and server-sent events."""
 
 from __future__ import annotations
 
@@ -46,18 +46,20 @@ HEADERS = {
 }
 FORM_BYTES = 10_000
 QUIET = 15.0
-"""Seconds after which a stream without news says that it lives, so that no proxy closes it."""
+"""Seconds after which an idle event stream sends a keepalive, so that proxies do not close it."""
 LASTS = 30.0
-"""Seconds after which a stream ends. Browsers ask for it again, and only then does the proxy say
-who is still signed in, and in which groups."""
+"""Seconds after which an event stream is closed. The browser then reconnects, which makes the proxy
+check the user's session and groups again."""
 MAX_STREAMS_PER_USER = 32
-"""Concurrent event streams, one for each browser tab. Each stream renders on every change."""
+"""Maximum number of concurrent event streams per user. Each browser tab opens one stream, which
+renders on every change."""
 VIEWS = 200
-"""Pages that are kept for the next who asks, until they change."""
+"""Maximum number of rendered pages in the cache."""
 
 
 class Guarded:
-    """Sets the headers of every answer, and turns away who may not look."""
+    """ASGI middleware that adds security headers to every response and rejects unauthorized
+    users."""
 
     def __init__(self, app: ASGIApp, board: Board) -> None:
         self._app, self._board = app, board
@@ -77,72 +79,72 @@ class Guarded:
         client = request.client.host if request.client else ""
         try:
             if scope["path"] == metrics.PATH and may_scrape(client, request.headers, page):
-                who = Visitor()
+                user = Visitor()
             else:
-                who = visitor(client, request.headers, page)
+                user = visitor(client, request.headers, page)
         except Forbidden as error:
             await _told(str(error), 403)(scope, receive, with_headers)
             return
-        scope["state"] = {**scope.get("state", {}), "who": who}
+        scope["state"] = {**scope.get("state", {}), "who": user}
         if not scope["path"].startswith("/live/"):
             await self._app(scope, receive, with_headers)
-        elif self._streams[who.name] >= MAX_STREAMS_PER_USER:
+        elif self._streams[user.name] >= MAX_STREAMS_PER_USER:
             refusal = _told("You have too many pages open. Close some browser tabs.", 429)
             await refusal(scope, receive, with_headers)
         else:
-            self._streams[who.name] += 1
+            self._streams[user.name] += 1
             try:
                 await self._app(scope, receive, with_headers)
             finally:
-                self._streams -= Counter([who.name])
+                self._streams -= Counter([user.name])
 
 
 class Views:
-    """Pages as their paths name them. Many look at the same one, so each is made once, and again
-    when something of it has changed."""
+    """Renders the page for a URL, and caches it for all users until its data changes."""
 
     def __init__(self, board: Board, launcher: Launcher) -> None:
         self._board, self._launcher = board, launcher
         self._made: dict[object, tuple[object, Page]] = {}
 
     def of(self, who: Visitor, path: Mapping[str, str], query: Mapping[str, str]) -> Page:
-        """Return what a path shows. Raises HTTPException 404 for what is not there."""
+        """Return the page for a request. Raises HTTPException 404 for an unknown cluster or
+        plan."""
         board = self._board
         if "name" not in path:
             choice = _choice(query)
             return self._kept(choice, board.version, lambda: pages.fleet(board, choice))
-        seen = self.cluster(path["name"])
+        tracked = self.cluster(path["name"])
         digest = path.get("digest", "")
-        allowed = self.rights(who, seen, digest)
-        seen.opened = time.time()
-        launched = self._launcher.lives(seen.session.state_dir)
+        allowed = self.rights(who, tracked, digest)
+        tracked.opened = time.time()
+        launched = self._launcher.lives(tracked.session.state_dir)
 
-        def make() -> Page:
+        def render_page() -> Page:
             if not digest:
-                return pages.cluster(board, seen, allowed, launched=launched)
+                return pages.cluster(board, tracked, allowed, launched=launched)
             try:
-                made = seen.session.journal.plan(digest)
+                made = tracked.session.journal.plan(digest)
             except KeyError:
-                raise HTTPException(404, f"There is no plan {digest}.") from None
-            return pages.plan(board, seen, made, allowed, launched=launched)
+                raise HTTPException(404, f"Plan {digest} was not found.") from None
+            return pages.plan(board, tracked, made, allowed, launched=launched)
 
-        version = seen.version, board.answer(seen.name), launched
-        return self._kept((seen.name, digest, allowed), version, make)
+        version = tracked.version, board.answer(tracked.name), launched
+        return self._kept((tracked.name, digest, allowed), version, render_page)
 
     def cluster(self, name: str) -> Watched:
-        """Return a cluster by its name. Raises HTTPException 404."""
+        """Return the cluster with this name. Raises HTTPException 404 if there is none."""
         if name not in self._board.clusters:
-            raise HTTPException(404, f"There is no cluster {name} here.")
+            raise HTTPException(404, f"Cluster {name} was not found.")
         return self._board.clusters[name]
 
     def rights(self, who: Visitor, seen: Watched, plan: str = "") -> Rights:
-        """Return what somebody may do with a cluster now, and with this plan for it."""
-        makers = seen.makers(plan) if self._board.fleet.page.two_people else None
-        return rights(who, self._board.waves[seen.name], makers)
+        """Return a user's current permissions on a cluster and on one of its plans."""
+        authors = seen.makers(plan) if self._board.fleet.page.two_people else None
+        return rights(who, self._board.waves[seen.name], authors)
 
     def _kept(self, key: object, version: object, make: Callable[[], Page]) -> Page:
-        known, page = self._made.get(key, (None, None))
-        if page is None or known != version:
+        cached_version, page = self._made.get(key, (None, None))
+        if page is None or cached_version != version:
             if len(self._made) >= VIEWS:
                 self._made.clear()
             page = make()
@@ -153,11 +155,17 @@ class Views:
 def application(
     board: Board, launcher: Launcher, read: Callable[[], Fleet] | None = None, lasts: float = LASTS
 ) -> Starlette:
-    """Return the application that shows this board, and starts runs with the launcher. `read`
-    returns what fleet.yaml says by now; `lasts`: seconds after which a stream ends."""
+    """Create the ASGI application of the web UI.
+
+    Args:
+        board: The fleet status to display.
+        launcher: Starts runs.
+        read: Returns the current contents of fleet.yaml, or None to disable reloading.
+        lasts: Seconds after which an event stream is closed.
+    """
     views = Views(board, launcher)
 
-    async def whole(request: Request) -> Response:
+    async def full_page(request: Request) -> Response:
         shown = views.of(_who(request), request.path_params, request.query_params)
         live = f"/live{quote(request.url.path)}?{request.url.query}&seen={_digest(shown)}"
         return HTMLResponse(
@@ -172,45 +180,45 @@ def application(
         )
 
     async def live(request: Request) -> Response:
-        """Send each part again whenever it has changed since the browser got it."""
-        known = request.headers.get("last-event-id") or request.query_params.get("seen")
+        """Stream each page fragment to the browser whenever it changes."""
+        client_digest = request.headers.get("last-event-id") or request.query_params.get("seen")
         # Raises 404 for an unknown cluster or plan, which is too late once the stream has started.
         views.of(_who(request), request.path_params, request.query_params)
 
         async def changes() -> AsyncIterator[str]:
             before: dict[str, str] | None = None
-            page = board.fleet.page  # who may look is asked again once that has changed
-            ends = time.monotonic() + lasts
-            yield "event: live\ndata:\n\n"  # for old.js
-            while not board.closing and board.fleet.page == page and time.monotonic() < ends:
-                news = board.news
-                shown = views.of(_who(request), request.path_params, request.query_params)
-                if before is None:  # else the page has changed while it was on its way
-                    before = shown.parts if known == _digest(shown) else {}
-                if changed := {k: v for k, v in shown.parts.items() if before.get(k) != v}:
-                    yield _message(changed, _digest(shown))
-                before = shown.parts
-                with anyio.move_on_after(min(QUIET, ends - time.monotonic())) as silence:
-                    await news.wait()
-                if silence.cancelled_caught:
+            page = board.fleet.page  # Close the stream if the access settings change.
+            deadline = time.monotonic() + lasts
+            yield "event: live\ndata:\n\n"  # Tells stale.js that the stream is connected.
+            while not board.closing and board.fleet.page == page and time.monotonic() < deadline:
+                update = board.news
+                rendered = views.of(_who(request), request.path_params, request.query_params)
+                if before is None:  # Resend everything if the page changed after it was loaded.
+                    before = rendered.parts if client_digest == _digest(rendered) else {}
+                if changed := {k: v for k, v in rendered.parts.items() if before.get(k) != v}:
+                    yield _message(changed, _digest(rendered))
+                before = rendered.parts
+                with anyio.move_on_after(min(QUIET, deadline - time.monotonic())) as timeout:
+                    await update.wait()
+                if timeout.cancelled_caught:
                     yield ": here\n\n"
 
         return StreamingResponse(
             changes(), media_type="text/event-stream", headers={"X-Accel-Buffering": "no"}
         )
 
-    async def curve(request: Request) -> Response:
+    async def chart_data(request: Request) -> Response:
         seen = views.cluster(request.path_params["name"])
         return JSONResponse({"zone": seen.zone, **seen.noticed.curve()})
 
-    async def scraped(_: Request) -> Response:
+    async def serve_metrics(_: Request) -> Response:
         return Response(metrics.exposition(board), media_type=CONTENT_TYPE)
 
-    async def order(request: Request) -> Response:
+    async def submit_action(request: Request) -> Response:
         name, what = request.path_params["name"], request.path_params["order"]
         seen, who = views.cluster(name), _who(request)
         if what not in orders.ORDERS:
-            raise HTTPException(404, "There is no such order.")
+            raise HTTPException(404, "Unknown action.")
         check_origin(request.headers)
         body = b""
         async for piece in request.stream():
@@ -223,8 +231,8 @@ def application(
         await board.look()
         return RedirectResponse(f"/cluster/{quote(name)}", 303)
 
-    async def refused(request: Request, error: Exception) -> Response:
-        """Return why something was not done, with the status of its kind."""
+    async def handle_error(request: Request, error: Exception) -> Response:
+        """Return an error page with the HTTP status that matches the exception."""
         if isinstance(error, HTTPException):
             return _told(error.detail, error.status_code)
         seen = board.clusters.get(request.path_params.get("name", ""))
@@ -232,7 +240,7 @@ def application(
         return _told(why, 403 if isinstance(error, Forbidden) else 409)
 
     @asynccontextmanager
-    async def looking(_: Starlette) -> AsyncIterator[None]:
+    async def background_tasks(_: Starlette) -> AsyncIterator[None]:
         async with anyio.create_task_group() as group:
             group.start_soon(board.keep_looking)
             group.start_soon(board.keep_deciding, launcher if board.starts else None)
@@ -244,20 +252,20 @@ def application(
 
     return Starlette(
         routes=[
-            Route("/", whole),
-            Route("/cluster/{name}", whole),
-            Route("/cluster/{name}/plan/{digest}", whole),
+            Route("/", full_page),
+            Route("/cluster/{name}", full_page),
+            Route("/cluster/{name}/plan/{digest}", full_page),
             Route("/live/", live),
             Route("/live/cluster/{name}", live),
             Route("/live/cluster/{name}/plan/{digest}", live),
-            Route("/cluster/{name}/curve", curve),
-            Route("/cluster/{name}/{order}", order, methods=["POST"]),
-            Route(metrics.PATH, scraped),
+            Route("/cluster/{name}/curve", chart_data),
+            Route("/cluster/{name}/{order}", submit_action, methods=["POST"]),
+            Route(metrics.PATH, serve_metrics),
             Mount("/static", StaticFiles(directory=Path(__file__).parent / "static")),
         ],
         middleware=[Middleware(Guarded, board=board)],
-        exception_handlers=dict.fromkeys((HTTPException, Forbidden, PawlError), refused),
-        lifespan=looking,
+        exception_handlers=dict.fromkeys((HTTPException, Forbidden, PawlError), handle_error),
+        lifespan=background_tasks,
     )
 
 
@@ -272,19 +280,21 @@ def _choice(query: Mapping[str, str]) -> Choice:
 
 
 def _digest(page: Page) -> str:
-    """Return what tells a page from the same with other words."""
+    """Return a short hash of a page's content, which is used to detect changes."""
     text = "\0".join(page.parts.values())
     return blake2s(text.encode("utf-8", "replace"), digest_size=6).hexdigest()
 
 
 def _who(request: Request) -> Visitor:
-    who: Visitor = request.state.who
-    return who
+    user: Visitor = request.state.who
+    return user
 
 
 def _message(parts: dict[str, str], page: str) -> str:
-    """Return parts as one server-sent event; a line of it may hold no break. A browser that asks
-    again says by `page` what it has."""
+    """Format page fragments as one server-sent event, with one `data:` field per line.
+
+    The event ID is the page's content hash, which the browser sends back when it reconnects.
+    """
     html = "".join(
         f'<hx-partial hx-target="#{name}" hx-swap="innerMorph">{part}</hx-partial>'
         for name, part in parts.items()
@@ -293,4 +303,4 @@ def _message(parts: dict[str, str], page: str) -> str:
 
 
 def _told(why: str, status: int) -> Response:
-    return HTMLResponse(pages.render("refused.html", why=why), status)
+    return HTMLResponse(pages.render("error.html", why=why), status)

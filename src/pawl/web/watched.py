@@ -1,4 +1,5 @@
-"""One cluster as the page sees it. What only its own page shows is read when that is asked for."""
+"""The state of one cluster in the web UI. Details for the cluster's own page are loaded on
+demand."""
 
 from __future__ import annotations
 
@@ -13,19 +14,22 @@ from pawl.web.lines import Lines
 from pawl.web.noticed import Noticed
 
 GOES_ON = ("approval", "running", "waiting", "stopped")
-"""Kinds of clusters whose end can be predicted, if somebody starts what has stopped."""
+"""The cluster statuses for which an end time can be predicted, assuming that a stopped run is
+resumed."""
 OPENED = 60.0
-"""Seconds after a look at its own page for which the prober's file is read, if no process runs."""
+"""Seconds for which the prober's output is read after a user views the cluster's page, even if no
+run is active."""
 
 
 class Watched(Followed):
-    """`version` grows with all that the cluster's own page shows."""
+    """A tracked cluster with the details that its page shows. `version` increases whenever that
+    page changes."""
 
     def __init__(self, path: Path, name: str, fleet: Fleet | None = None) -> None:
         super().__init__(path, name, fleet)
         self.version = 0
         self.opened = 0.0
-        """When somebody asked for its own page last (Unix time)."""
+        """Unix time when a user last requested this cluster's page."""
         self.noticed = Noticed()
         self._lines: Lines | None = None
         self._whole = RunView()
@@ -38,31 +42,35 @@ class Watched(Followed):
         self.noticed = Noticed(self.session.prober)
 
     async def look(self, now: float) -> bool:
-        """Read what is new, and return whether its row may change by it."""
-        news = not self.quiet(now) and await super().look(now)
-        self._timed = self._timed and not news
-        self.version += news
+        """Read new journal entries and prober output, and return whether the cluster's row in the
+        overview may have changed."""
+        changed = not self.quiet(now) and await super().look(now)
+        self._timed = self._timed and not changed
+        self.version += changed
         if (self.alive or now - self.opened < OPENED) and self.noticed.read():
             self.version += 1
-        return news
+        return changed
 
     def makers(self, plan: str = "") -> frozenset[str]:
-        """Return who made a plan, by default the one that counts now, as far as that was written
-        down."""
+        """Return the recorded authors of a plan, by default of the cluster's current plan."""
         return frozenset(self.told.makers.get(plan or self.standing.plan, ()))
 
     def forecast(self, now: float) -> Forecast | None:
-        """Return when its run begins or goes on, and when it is done then."""
+        """Return the predicted start or resume time and the end time of the cluster's run, or
+        None."""
         if not self._timed:
             self._forecast, self._timed = None, True
-            found = self.to_do(now) if self.standing.kind in GOES_ON else None
-            if found is not None:
-                self._forecast = forecast(*found, now, self.policy)
+            pending = self.to_do(now) if self.standing.kind in GOES_ON else None
+            if pending is not None:
+                self._forecast = forecast(*pending, now, self.policy)
         return self._forecast
 
     def whole_view(self) -> RunView:
-        """Return the view of the newest run with all its steps. One that is over is read once:
-        plans are shown beside a dozen of them, again and again."""
+        """Return the state of the latest run, including all its steps.
+
+        The state of a finished run is cached, because every plan page compares its plan with a
+        dozen finished runs.
+        """
         if self.view.outcome not in ENDED:
             return self.view
         if self._whole.run != self.view.run:
@@ -70,7 +78,7 @@ class Watched(Followed):
         return self._whole
 
     def lines(self) -> list[tuple[str, str]]:
-        """Return the newest lines of the newest run, as (time, text)."""
+        """Return the most recent log lines of the latest run, as (time, text)."""
         if not self.view.run:
             return []
         if self._lines is None or self._lines.run != self.view.run:

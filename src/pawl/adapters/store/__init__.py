@@ -1,4 +1,4 @@
-"""What pawl keeps on its own machine: the journal, and the lock that goes with it."""
+"""Persistent storage: the journal (in SQLite or PostgreSQL) and the per-cluster lock."""
 
 from pawl.adapters.store.file_lock import FileLock
 from pawl.adapters.store.sqlite_journal import SqliteJournal

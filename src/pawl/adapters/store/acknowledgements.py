@@ -1,5 +1,5 @@
-"""Who has dealt with which release note: in the journal of a cluster, or in a file where there is
-none."""
+"""Storage for release note acknowledgements: the cluster's journal, or a JSON file if there is no
+journal."""
 
 from __future__ import annotations
 
@@ -19,41 +19,46 @@ NAME = "acknowledgement"
 
 
 class InJournal:
-    """Known to every machine that works on the cluster."""
+    """Stores acknowledgements in the journal, where every runner of the cluster can read them."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
 
     def known(self) -> tuple[Acknowledgement, ...]:
-        """Return the newest of each note."""
-        told = (
+        """Return the latest acknowledgement of each release note."""
+        stored = (
             msgspec.json.decode(e.data, type=Acknowledgement) for e in self._journal.evidence(NAME)
         )
-        return tuple({a.item: a for a in told}.values())
+        return tuple({a.item: a for a in stored}.values())
 
     def add(self, new: tuple[Acknowledgement, ...]) -> None:
-        for each in new:
-            data = msgspec.json.encode(each).decode()
+        for acknowledgement in new:
+            data = msgspec.json.encode(acknowledgement).decode()
             self._journal.append(Evidence(at=time.time(), run="", name=NAME, data=data))
 
 
 class InFile:
+    """Stores release note acknowledgements in a JSON file."""
+
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def known(self) -> tuple[Acknowledgement, ...]:
-        """Return none for a file that is not there. Raises ConfigError for one that cannot be
-        read."""
+        """Return the stored acknowledgements, or an empty tuple if the file does not exist.
+
+        Raises:
+            ConfigError: The file is unreadable or invalid.
+        """
         if not self._path.exists():
             return ()
         try:
             return msgspec.json.decode(self._path.read_bytes(), type=tuple[Acknowledgement, ...])
         except (OSError, msgspec.DecodeError) as error:
-            why = f"not a list of acknowledgements: {error}"
-            raise ConfigError(str(self._path), [why]) from error
+            problem = f"not a list of acknowledgements: {error}"
+            raise ConfigError(str(self._path), [problem]) from error
 
     def add(self, new: tuple[Acknowledgement, ...]) -> None:
-        """Put `new` in place of older ones of the same note, atomically."""
+        """Store acknowledgements atomically, replacing older ones for the same release note."""
         with alone(self._path):
             merged = {a.item: a for a in (*self.known(), *new)}
             data = msgspec.json.format(msgspec.json.encode(list(merged.values())), indent=2)

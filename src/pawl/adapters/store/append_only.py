@@ -1,8 +1,8 @@
-"""Open SQLite files that only grow: on disk before a write returns, mode 0600 in 0700.
+"""Open durable, append-only SQLite databases (file mode 0600, directory mode 0700).
 
-WAL with `synchronous=FULL` survives a power cut after every write and lets others read meanwhile.
-Triggers refuse UPDATE and DELETE, so that history cannot be rewritten by a stray statement. Only
-features of SQLite 3.40 and before are used: that is what stable server distributions carry.
+WAL mode with `synchronous=FULL` makes every write survive a power failure and allows concurrent
+readers. Triggers reject UPDATE and DELETE, so that a stray statement cannot rewrite history. Only
+features of SQLite 3.40 and earlier are used, because stable server distributions ship that version.
 """
 
 from __future__ import annotations
@@ -27,37 +27,51 @@ def opened(
     busy: float,
     any_thread: bool = False,
 ) -> sqlite3.Connection:
-    """Open the database and create missing `tables`; return the connection.
+    """Open a SQLite database, create its tables if necessary, and return the connection.
 
-    Tables that are `kept` are append-only. `what` is the file's name in messages, `version` its
-    format, and `busy` the seconds to wait for another process's transaction.
+    Args:
+        path: The database file.
+        tables: The SQL statements that create the tables.
+        kept: The names of the tables in which UPDATE and DELETE are rejected.
+        what: The name of the database in error messages, such as "journal".
+        version: The schema version that the caller supports.
+        busy: Seconds to wait for another process's transaction.
+        any_thread: Whether other threads may use the connection.
 
-    Raises `PawlError` for a file of a newer format, sqlite3.Error and OSError.
+    Raises:
+        PawlError: The file has a newer schema version.
+        sqlite3.Error: SQLite cannot open or initialize the database.
+        OSError: The file or its directory cannot be created.
     """
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    # SQLite gives its -wal and -shm files the mode of the main file. A file that is there is left
-    # alone: to close it here would drop the locks of all who have it open in this process, and the
-    # next other process to close it would delete the -wal file that these go on writing to.
+    # SQLite gives its -wal and -shm files the mode of the main file. An existing file must not be
+    # opened here: closing it would drop the POSIX locks of every connection in this process, and
+    # the next other process to close the database would delete the -wal file that those connections
+    # still write to.
     with contextlib.suppress(FileExistsError):
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600))
     db = sqlite3.connect(path, timeout=busy, isolation_level=None, check_same_thread=not any_thread)
     _write_ahead(db, time.monotonic() + busy)
     db.execute("PRAGMA synchronous=FULL")
-    (found,) = db.execute("PRAGMA user_version").fetchone()
-    if found > version:
+    (stored_version,) = db.execute("PRAGMA user_version").fetchone()
+    if stored_version > version:
         raise PawlError(
-            f"the {what} {path} was written by a newer pawl (format {found}, this one reads "
-            f"{version}): use that pawl, or move the file away."
+            f"the {what} {path} was written by a newer version of pawl (format {stored_version}; this "
+            f"version reads format {version}). Use the newer version, or move the file away."
         )
-    if found < version:  # else all is there, and to open a file writes nothing
+    if stored_version < version:  # Opening an up-to-date database must not write to it.
         db.executescript(tables + "".join(_triggers(table, what) for table in kept))
         db.execute(f"PRAGMA user_version={version}")
     return db
 
 
 def _write_ahead(db: sqlite3.Connection, until: float) -> None:
-    """Set the mode WAL, which is the first look at the file. While another process makes that, or
-    cleans up as its last user, SQLite may say "locked" at once (sqlite.org/wal.html, section 9)."""
+    """Enable WAL mode, retrying while the database is locked.
+
+    This is the first access to the file. While another process creates the database, or cleans up
+    as its last user, SQLite may return SQLITE_BUSY without waiting (sqlite.org/wal.html, section
+    9).
+    """
     while True:
         try:
             db.execute("PRAGMA journal_mode=WAL")
@@ -69,8 +83,8 @@ def _write_ahead(db: sqlite3.Connection, until: float) -> None:
 
 
 def _triggers(table: str, what: str) -> str:
-    refuse = f"BEGIN SELECT RAISE(ABORT, 'the {what} is append-only'); END;\n"
+    abort = f"BEGIN SELECT RAISE(ABORT, 'the {what} is append-only'); END;\n"
     return (
-        f"CREATE TRIGGER IF NOT EXISTS {table}_keep BEFORE UPDATE ON {table} {refuse}"
-        f"CREATE TRIGGER IF NOT EXISTS {table}_stay BEFORE DELETE ON {table} {refuse}"
+        f"CREATE TRIGGER IF NOT EXISTS {table}_keep BEFORE UPDATE ON {table} {abort}"
+        f"CREATE TRIGGER IF NOT EXISTS {table}_stay BEFORE DELETE ON {table} {abort}"
     )

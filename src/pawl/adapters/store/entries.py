@@ -1,4 +1,4 @@
-"""Entries of a journal as they are stored: JSON text, whatever database holds it."""
+"""Decode the JSON text of journal entries, independently of the database that stores them."""
 
 from __future__ import annotations
 
@@ -9,46 +9,56 @@ from pawl.model.events import AnyEvent
 from pawl.model.plan import Plan, decode
 
 SAFE = (
-    "The cluster is not harmed: a run takes its state from the cluster, not from here, and without "
-    "a journal it only starts again what it had stopped. Mend this first. A run that this has "
-    "ended goes on with: pawl run."
+    "The cluster is not affected: a run reads its state from the cluster, and without a journal it "
+    "only restarts the components that it had stopped. Fix the journal, then resume any "
+    "interrupted run with: pawl run."
 )
 
 _EVENTS: msgspec.json.Decoder[AnyEvent] = msgspec.json.Decoder(AnyEvent)
 
 
 def event(journal: object, number: int, body: str) -> AnyEvent:
-    """Return the event in entry `number` of a journal. Raises JournalLost for what is none."""
+    """Decode the event in one journal entry. Raises JournalLost if the entry is invalid."""
     try:
         return _EVENTS.decode(body)
     except msgspec.DecodeError as error:
         raise JournalLost(
-            f"entry {number} of the journal {journal} cannot be read ({error}): it is damaged or "
-            f"of another pawl. Move the journal away and run again. {SAFE}"
+            f"entry {number} of the journal {journal} cannot be read ({error}): it is corrupt or "
+            f"was written by another version of pawl. Move the journal away and run again. {SAFE}"
         ) from error
 
 
 def checked_digest(digest: str) -> str:
-    """Return a digest, or the beginning of one. Raises KeyError for what is none."""
+    """Return a plan digest or digest prefix unchanged if it has at least 6 hexadecimal digits.
+    Otherwise raise KeyError."""
     if len(digest) < 6 or not all(c in "0123456789abcdef" for c in digest):
         raise KeyError(digest)
     return digest
 
 
 def plan(digest: str, rows: list[tuple[str, str]], journal: object, *, past: bool) -> Plan:
-    """Return the plan that was found for a digest: (whole digest, body) of each. Raises KeyError
-    unless there is one, PawlError when it is not what its digest says, or of another pawl and not
-    `past`."""
+    """Decode the plan that a journal query returned, and verify its digest.
+
+    Args:
+        digest: The digest or digest prefix that was queried.
+        rows: The matching rows, as (full digest, JSON body).
+        journal: The location of the journal, for error messages.
+        past: Whether to accept a plan from another version of pawl, for display only.
+
+    Raises:
+        KeyError: No plan or more than one plan matches.
+        PawlError: The plan does not match its digest, or another version of pawl created it.
+    """
     if len(rows) != 1:
         raise KeyError(digest)
     stored, body = rows[0]
     try:
-        found = decode(body.encode(), past=past)
-        if found.digest != stored:
-            raise ValueError(f"another plan lies in its place, {found.digest[:12]}")
+        decoded = decode(body.encode(), past=past)
+        if decoded.digest != stored:
+            raise ValueError(f"the stored plan has a different digest, {decoded.digest[:12]}")
     except ValueError as error:
         raise PawlError(
-            f"plan {digest[:12]} in the journal {journal} cannot be used: {error}. Make a new "
-            "plan; one that another pawl has made runs with that pawl alone."
+            f"plan {digest[:12]} in the journal {journal} cannot be used: {error}. Create a new "
+            "plan; a plan can only be run by the version of pawl that created it."
         ) from error
-    return found
+    return decoded

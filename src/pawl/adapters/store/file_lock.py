@@ -1,8 +1,9 @@
-"""The local lock: one pawl at a time may act on a cluster from one machine.
+"""A file lock that allows only one pawl process per runner to change a cluster.
 
-`flock` is let go by the kernel when its process ends, however it ends. So whoever gets it knows
-that the previous holder on this machine is gone; the note in the file says who that was, and lets
-the next pawl take over that one's Lease at once instead of waiting for it to expire.
+The kernel releases an `flock` when its process exits for any reason. A process that acquires the
+lock therefore knows that the previous local holder has exited. The lock file identifies that
+holder, so the new process can take over its Kubernetes Lease without waiting for the Lease to
+expire.
 """
 
 from __future__ import annotations
@@ -18,14 +19,15 @@ from pawl.ports.lock import Locked, LockNote
 
 
 class FileLock:
-    """Held from `acquire` to `release`, or to the end of the process."""
+    """An exclusive file lock that is held until it is released or the process exits."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         self._fd = -1
 
     def acquire(self) -> LockNote:
-        """Take the lock or raise `Locked`; returns the last holder's note."""
+        """Acquire the lock and return the previous holder's details. Raises `Locked` if another
+        process holds the lock."""
         try:
             self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -44,7 +46,7 @@ class FileLock:
         return _read(fd)
 
     def note(self, note: LockNote) -> None:
-        """Leave word of who holds the lock now."""
+        """Record the current lock holder in the lock file."""
         data = msgspec.json.encode(note)
         try:
             os.ftruncate(self._fd, 0)
@@ -60,7 +62,7 @@ class FileLock:
             self._fd = -1
 
     def read(self) -> LockNote:
-        """Return the note of who holds the lock, or held it last, without taking it."""
+        """Return the details of the current or most recent holder, without acquiring the lock."""
         try:
             return msgspec.json.decode(self.path.read_bytes(), type=LockNote)
         except (msgspec.DecodeError, OSError):

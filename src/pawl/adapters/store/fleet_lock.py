@@ -1,4 +1,4 @@
-"""The lock of one cluster for all machines of a fleet."""
+"""A per-cluster lock that is shared by all runners of a fleet."""
 
 from __future__ import annotations
 
@@ -11,21 +11,24 @@ from pawl.ports.lock import Locked, LockNote
 
 
 class FleetLock(FileLock):
-    """Held in the database too. The note stays on its machine: there alone can be told whether the
-    process that it names has ended, so that its Lease need not be waited for."""
+    """A cluster lock that is held both as a local file lock and as a PostgreSQL advisory lock.
+
+    The holder's details stay in the local file, because only the same runner can check whether that
+    process has exited and its Lease can be taken over early.
+    """
 
     def __init__(self, path: Path, database: Database, cluster: str, journal: Journal) -> None:
         super().__init__(path)
         self._database, self._cluster, self._journal = database, cluster, journal
 
     def acquire(self) -> LockNote:
-        note, taken = super().acquire(), False
+        note, acquired = super().acquire(), False
         try:
-            taken = self._database.take(self._cluster)
-        finally:  # also while the database is away: this process may try again later
-            if not taken:
+            acquired = self._database.take(self._cluster)
+        finally:  # Also release if the database is down, so that this process can retry later.
+            if not acquired:
                 super().release()
-        if not taken:
+        if not acquired:
             run = next(iter(self._journal.runs()), "")
             raise Locked(LockNote(holder="of another process of the fleet", run=run))
         return note

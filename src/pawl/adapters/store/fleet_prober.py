@@ -1,5 +1,7 @@
-"""The prober of a fleet's cluster: what it measures lies in the database too, so that a report
-finds it whichever machine has measured, and though that machine be lost."""
+"""A prober that also copies its measurements to the fleet's PostgreSQL database.
+
+Reports can then use the measurements from any runner, even if that runner is lost.
+"""
 
 from __future__ import annotations
 
@@ -20,16 +22,19 @@ from pawl.probes.process import ProberProcess
 from pawl.report import evidence
 
 EVERY = 10.0
-"""Seconds of evidence that are lost with a machine, at most."""
+"""Seconds between copies to the database. At most this much data is lost if the runner fails."""
 AT_ONCE = 1_000_000
-"""Bytes that are copied at once, before they are compressed."""
+"""Maximum uncompressed size of the measurements in one database row."""
 KEPT = 90 * 86_400.0
-"""Seconds for which the database keeps what was measured: about 4 MB for each hour of a run."""
+"""Retention period of measurements in the database. One hour of a run takes about 4 MB."""
 FORGOTTEN = 5_000
-"""Rows that one statement deletes, some 55 MB: all of a fleet would take longer than one may."""
+"""Rows deleted per statement (about 55 MB). Deleting all expired rows of a fleet at once would
+exceed the statement timeout."""
 
 
 class FleetProber(ProberProcess):
+    """Runs the prober for one cluster and replicates its output files to PostgreSQL."""
+
     def __init__(
         self, config: Config, out_dir: Path, database: Database, cluster: str, holder: str = ""
     ) -> None:
@@ -82,11 +87,14 @@ class FleetProber(ProberProcess):
             start,
             end,
         )
-        return evidence.parse(line for (one,) in sources for line in self._lines(one))
+        return evidence.parse(line for (source,) in sources for line in self._lines(source))
 
     def _lines(self, source: str) -> Iterator[bytes]:
-        """Yield all that one prober has written. It is asked for in parts: the runs of this process
-        use the same connection, and would wait for hours of evidence."""
+        """Yield all lines that one prober process wrote.
+
+        The lines are fetched in batches, because runs in this process share the database connection
+        and would be blocked while hours of measurements are transferred.
+        """
         until = 0
         while rows := self._database.ask(
             "SELECT until, lines FROM pawl.probes WHERE cluster = %s AND source = %s "
@@ -99,19 +107,20 @@ class FleetProber(ProberProcess):
                 yield from self._unpacked(lines).splitlines()
 
     def _unpacked(self, piece: bytes) -> bytes:
-        """Return the lines of one row. Raises PawlError for what no prober has written."""
-        unpacker = zlib.decompressobj()
+        """Decompress one row of measurements. Raises PawlError if the row is corrupt or too
+        large."""
+        decompressor = zlib.decompressobj()
         with contextlib.suppress(zlib.error):
-            lines = unpacker.decompress(piece, AT_ONCE + 1)
-            if unpacker.eof and len(lines) <= AT_ONCE:
+            lines = decompressor.decompress(piece, AT_ONCE + 1)
+            if decompressor.eof and len(lines) <= AT_ONCE:
                 return lines
         raise PawlError(
-            f"what was measured of {self._cluster} is damaged in the journal {self._database}: "
-            "delete this cluster's rows of pawl.probes, which only reports need."
+            f"the measurements of {self._cluster} are corrupt in the journal {self._database}. "
+            "Delete this cluster's rows from the table pawl.probes; only reports use them."
         )
 
     def _forget(self) -> None:
-        """Delete what is too old by the server's clock: it is that of all clusters."""
+        """Delete the expired measurements of all clusters, using the database server's clock."""
         with contextlib.suppress(PawlError):
             while self._database.ask(
                 "DELETE FROM pawl.probes WHERE ctid = ANY(ARRAY(SELECT ctid FROM pawl.probes "
@@ -123,18 +132,22 @@ class FleetProber(ProberProcess):
                 pass
 
     def _copy(self) -> None:
-        """Copy the whole lines that the database lacks, and has not forgotten. What fails is copied
-        the next time: no run ends for it."""
+        """Copy new, unexpired measurements to the database.
+
+        Errors are ignored so that they never stop a run. The next call retries the copy.
+        """
         with contextlib.suppress(PawlError, OSError):
             for path in sorted(self._out_dir.glob("probe-*.ndjson")):
                 while path.stat().st_mtime > time.time() - KEPT and self._copied(path):
                     pass
 
     def _copied(self, path: Path) -> bool:
-        """Copy the next lines of a file, and return whether there were any.
+        """Copy the next complete lines of a prober file, and return whether there were any.
 
-        A file is known by its first line, which tells its prober: a pod that is made anew finds the
-        same file under another host name, and its requests would count twice."""
+        A file is identified by a hash of its first line, which is unique to the prober process. The
+        hostname would not work: a recreated pod sees the same file under a new hostname, and its
+        requests would be counted twice.
+        """
         with path.open("rb") as file:
             first = file.readline(AT_ONCE)
         if not first.endswith(b"\n"):
@@ -154,7 +167,7 @@ class FleetProber(ProberProcess):
         lines = data.splitlines()
         times = [r.at for r in evidence.parse((lines[0], lines[-1]))] or [0.0]
         self._database.ask(
-            # Whoever copies the same meanwhile begins at the same byte: one of both is kept.
+            # A concurrent copy starts at the same offset, so only one of the two rows is kept.
             "INSERT INTO pawl.probes (cluster, source, since, until, begins, ends, lines) "
             "VALUES (%s, %s, %s, %s, %s, %s, %s) ON CONFLICT DO NOTHING",
             self._cluster,

@@ -1,4 +1,4 @@
-"""`OwnPlans` as a directory with one empty file for each key."""
+"""Track the plans created on this runner, using a directory with one empty file per key."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from pathlib import Path
 
 
 class OwnPlanFiles:
-    """Ignores write errors: without a key, pawl verifies the plan by planning again."""
+    """A file-based set of locally created plans. Write errors are ignored, because pawl verifies a
+    plan that is not in the set by planning again."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory

@@ -1,10 +1,9 @@
-"""A fleet's database: one connection of this process, which comes back after an outage, and who
-has which cluster.
+"""The connection to a fleet's PostgreSQL database, with reconnection and per-cluster locks.
 
-Who works on a cluster holds an advisory lock of its session. The server lets go of it when the
-process ends, and when it has not been heard of for `SILENT` seconds: its machine is gone, or it
-hangs. So there are no heartbeats to write, and no clocks to compare. What keeps the cluster itself
-whole is not this, but the Lease and the epochs on its hosts.
+A process that upgrades a cluster holds a session-level advisory lock. The server releases the lock
+when the process exits, or when the session is idle for `SILENT` seconds because the runner has
+failed or hangs. This needs neither heartbeat rows nor synchronized clocks. The advisory lock only
+distributes work; the Kubernetes Lease and the fencing epochs on the hosts protect the cluster.
 """
 
 from __future__ import annotations
@@ -27,31 +26,34 @@ from pawl.adapters.store.entries import SAFE
 from pawl.model.errors import JournalLost, PawlError
 
 SILENT = 20
-"""Seconds after which the server ends a session that asks nothing. A run asks every 5 s, and up to
-10 s later while a source of its facts is silent."""
+"""Seconds after which the server closes an idle session. A run queries the database every 5 s, or
+up to 10 s later while a source of cluster state is unresponsive."""
 SILENT_WORKER = 10
-"""The same for a worker, which asks every second whatever its runs do."""
+"""Idle session timeout in seconds for a fleet worker, which queries the database every second."""
 PATIENCE = 90.0
-"""Seconds for which who works on a cluster waits for a database that was there: a restart or a
-failover."""
+"""Seconds for which a process that holds a cluster lock tries to reconnect to the database. This
+covers a restart or a failover."""
 BRIEF = 2.0
-"""The same for who works on none, such as the page, which answers nobody meanwhile."""
+"""Seconds for which a process without a cluster lock tries to reconnect. The limit is short because
+the web UI cannot serve requests in the meantime."""
 AWAY = 5.0
-"""Seconds after such a wait in which nobody asks again. Nobody waits again before it is back: runs
-that have given up start what they had stopped, and are not to be held up."""
+"""Seconds for which queries fail immediately after reconnecting has timed out. Later queries make a
+single attempt until the database is back, so that a failing run can restart the components that it
+stopped without delay."""
 LOCKED = 5.0
-"""Seconds for which a statement waits for a lock of somebody else, as long as for a connection.
-Writers have their turn for one statement, and who works on a cluster is asked without waiting."""
+"""Seconds for which a statement waits for a database lock; equal to the connect timeout. Writers
+hold their lock for one statement only, and attempts to take a cluster lock never block."""
 SLOW = 30.0
-"""Seconds for a statement and its answer. A server that has not even said so `LOCKED` seconds later
-hangs, and its connection is ended."""
+"""Statement timeout in seconds. If the server has not even reported the timeout after another
+`LOCKED` seconds, pawl considers it hung and closes the connection."""
 AGAIN = 0.25
 SETTLES = 3.0
-"""Seconds after an outage in which nobody takes what others had: each asks every `AGAIN` s."""
+"""Seconds after a database outage during which no worker takes over another worker's clusters. The
+previous owners retry every `AGAIN` seconds to reacquire their locks."""
 FRESH = 0.5
 CLOCK_OFF = 15.0
-"""Seconds by which clocks may differ whose times are compared, such as the end of a run on one
-machine and the soak after it on another."""
+"""Maximum clock skew in seconds between a runner and the database. Timestamps from different
+runners are compared, for example to start a soak period when another runner's upgrade ends."""
 _NETWORK = {
     "application_name": "pawl",
     "connect_timeout": 5,
@@ -61,11 +63,12 @@ _NETWORK = {
     "tcp_user_timeout": 10_000,
     "target_session_attrs": "read-write",
 }
-"""So that a server whose machine is gone is noticed, and a standby is waited for until it takes
-entries; the store's address may say otherwise."""
+"""libpq defaults that detect a failed database host and wait for a standby to be promoted. The
+`store` URL can override them."""
 PROVEN = {"sslmode": "verify-full"}
-"""Whoever answers in the database's place could approve any plan, on every cluster. libpq itself
-would take an answer without TLS. It asks for none at a socket of this machine."""
+"""TLS settings for a remote database. An attacker who impersonates the database could approve any
+plan on any cluster, and libpq accepts unencrypted connections by default. libpq does not use TLS on
+a Unix socket."""
 FORMAT = "format 1"
 
 TABLES: LiteralString = """
@@ -108,24 +111,25 @@ COMMENT ON TABLE pawl.events IS 'format 1';
 
 
 def key(what: str) -> int:
-    """Return the number of an advisory lock, the same for all who name the same."""
+    """Return the 64-bit PostgreSQL advisory lock key for a name. The key is the same in every
+    process."""
     return int.from_bytes(blake2b(f"pawl {what}".encode(), digest_size=8).digest(), signed=True)
 
 
 @cache
 def database(url: str) -> Database:
-    """Return this process's connection to a database, for all clusters that it works on."""
+    """Return the database connection for a URL, which all clusters in this process share."""
     return Database(url)
 
 
 def _hang_up(line: socket.socket) -> None:
-    """End a connection, so that whoever waits for its answer gets an error."""
+    """Shut down a socket, so that a thread that is waiting for a response gets an error."""
     with contextlib.suppress(OSError):
         line.shutdown(socket.SHUT_RDWR)
 
 
 class Database:
-    """One connection, which threads may share. Every failure is a `PawlError`."""
+    """A thread-safe PostgreSQL connection that reconnects. All failures raise `PawlError`."""
 
     def __init__(
         self,
@@ -135,14 +139,23 @@ class Database:
         locked: float = LOCKED,
         slow: float = SLOW,
     ) -> None:
-        """Connect with the first question, and make the tables where there are none.
+        """Configure the connection. The first query connects and creates any missing tables.
 
-        `patience`: seconds for which it is waited for when it goes away later. `fresh`: seconds for
-        which one look at all clusters answers for each of them."""
+        Args:
+            url: The libpq connection string.
+            patience: Seconds for which to retry after the connection is lost.
+            fresh: Seconds for which the lock and journal status of all clusters is cached.
+            locked: Seconds for which a statement waits for a lock.
+            slow: The statement timeout in seconds.
+        """
         self._silent = SILENT
-        told = conninfo_to_dict(url)
-        here = all(map(is_loopback, str(told.get("host", "")).split(",")))
-        self._settings: dict[str, Any] = {**_NETWORK, **({} if here else PROVEN), **told}
+        url_settings = conninfo_to_dict(url)
+        is_local = all(map(is_loopback, str(url_settings.get("host", "")).split(",")))
+        self._settings: dict[str, Any] = {
+            **_NETWORK,
+            **({} if is_local else PROVEN),
+            **url_settings,
+        }
         self._patience, self._fresh = patience, fresh
         self._locked, self._slow = locked, slow
         self._turn = threading.RLock()
@@ -157,7 +170,7 @@ class Database:
         self._db: psycopg.Connection[Any] | None = None
 
     def __str__(self) -> str:
-        """Return where it is, as errors name it."""
+        """Return the database name and host, for use in error messages."""
         return f"{self._settings.get('dbname', '')}@{self._settings.get('host', 'localhost')}"
 
     def close(self) -> None:
@@ -165,14 +178,20 @@ class Database:
             self._db.close()
 
     def ask(self, query: LiteralString, *values: object) -> list[Any]:
-        """Return the rows of one statement. While the connection is lost or another holds a lock,
-        it is asked again: it may have been obeyed already."""
+        """Execute one SQL statement and return its rows.
+
+        The statement is retried after a lost connection or a lock timeout. It must be idempotent,
+        because an earlier attempt may have succeeded.
+
+        Raises:
+            JournalLost: The statement failed, or the database remains unreachable.
+        """
         with self._turn:
-            until, why = self._away
+            until, last_error = self._away
             if time.monotonic() < until:
-                raise JournalLost(why)
-            patience = self._patience if self._held else min(BRIEF, self._patience)
-            gives_up = time.monotonic() + (0.0 if until else patience)
+                raise JournalLost(last_error)
+            timeout = self._patience if self._held else min(BRIEF, self._patience)
+            deadline = time.monotonic() + (0.0 if until else timeout)
             while True:
                 try:
                     if self._db is None or self._db.closed:
@@ -183,42 +202,45 @@ class Database:
                     self._away = 0.0, ""
                     return rows
                 except psycopg.Error as error:
-                    said = " ".join(str(error).split()).rstrip(".?")
-                    how = "fails" if self._db else "cannot be opened"
-                    failed = JournalLost(f"the journal {self} {how}: {said}. {SAFE}")
+                    cause = " ".join(str(error).split()).rstrip(".?")
+                    problem = "failed" if self._db else "cannot be opened"
+                    failure = JournalLost(f"the journal {self} {problem}: {cause}. {SAFE}")
                     locked = isinstance(error, psycopg.errors.LockNotAvailable)
                     if self._db and not self._db.closed and not locked:
-                        raise failed from error
-                    if time.monotonic() > gives_up:
-                        self._away = time.monotonic() + AWAY, str(failed)
-                        raise failed from error
+                        raise failure from error
+                    if time.monotonic() > deadline:
+                        self._away = time.monotonic() + AWAY, str(failure)
+                        raise failure from error
                 time.sleep(AGAIN)
 
     def _rows(self, db: psycopg.Connection[Any], query: str, *values: object) -> list[Any]:
-        """Return the rows of one statement, or end the connection of a server that hangs.
+        """Execute one statement and return its rows, closing the connection if the server hangs.
 
-        The server's timeouts do not work then, and TCP notices nothing while its kernel answers."""
-        with socket.socket(fileno=os.dup(db.fileno())) as line:
-            ends = threading.Timer(self._slow + self._locked, _hang_up, [line])
-            ends.start()
+        A hung server does not enforce its own timeouts, and TCP keepalives succeed as long as its
+        kernel responds.
+        """
+        with socket.socket(fileno=os.dup(db.fileno())) as sock:
+            watchdog = threading.Timer(self._slow + self._locked, _hang_up, [sock])
+            watchdog.start()
             try:
-                answer = db.execute(query.encode(), values or None)
+                cursor = db.execute(query.encode(), values or None)
             finally:
-                ends.cancel()
-        return answer.fetchall() if answer.description else []
+                watchdog.cancel()
+        return cursor.fetchall() if cursor.description else []
 
     def _connected(self) -> psycopg.Connection[Any]:
-        """Return a new connection, which is to hold what the lost one held."""
+        """Open and initialize a new database connection."""
         db = psycopg.connect(make_conninfo(**self._settings), autocommit=True)
         try:
             self._prepare(db)
         except BaseException:
-            db.close()  # it may hold the lock for making the tables
+            db.close()  # The session may hold the advisory lock for creating the tables.
             raise
         return db
 
     def _prepare(self, db: psycopg.Connection[Any]) -> None:
-        """Set the timeouts of a new session; make the tables, or note that one was lost."""
+        """Set the session timeouts, then create the tables or, after a reconnect, mark the advisory
+        locks as lost."""
         self._rows(
             db,
             f"SET idle_session_timeout = '{self._silent}s'; SET lock_timeout = '{self._locked}s'; "
@@ -230,7 +252,8 @@ class Database:
             self._lacking = set(self._held)
             self._lost += 1
             self._settles = time.monotonic() + SETTLES
-            # A standby may lack the last entries, and readers go on after the numbers they had.
+            # Skip ahead in the sequence. A promoted standby may lack the latest entries, and
+            # readers continue after the highest ID that they have seen.
             self._rows(
                 db,
                 "SELECT nextval(pg_get_serial_sequence('pawl.events', 'id')) "
@@ -238,87 +261,100 @@ class Database:
             )
 
     def _hold_again(self, db: psycopg.Connection[Any]) -> None:
-        """Take what a lost connection held. Until the server has missed that one it keeps its
-        locks, and others may be quicker: what is not free is asked for again next time."""
-        answers = self._rows(
+        """Try to reacquire the advisory locks that were held before the connection was lost.
+
+        The old session keeps its locks until the server detects the disconnect, and another process
+        may acquire them first. Unavailable locks are tried again on the next query.
+        """
+        results = self._rows(
             db, "SELECT k, pg_try_advisory_lock(k) FROM unnest(%s::bigint[]) k", list(self._lacking)
         )
-        self._lacking = {one for one, got in answers if not got}
+        self._lacking = {lock_key for lock_key, acquired in results if not acquired}
 
     def _make_tables(self, db: psycopg.Connection[Any]) -> None:
-        [(found, newest)] = self._rows(
+        [(stored_format, probes_table)] = self._rows(
             db,
             "SELECT obj_description(to_regclass('pawl.events'), 'pg_class'), "
             "to_regclass('pawl.probes')",
         )
-        if found not in (None, FORMAT):
+        if stored_format not in (None, FORMAT):
             raise PawlError(
-                f"the journal {self} was written by another pawl ({found}; this one reads "
-                f"{FORMAT}): use that pawl, or another database."
+                f"the journal {self} was written by another version of pawl ({stored_format}; this version "
+                f"reads {FORMAT}). Use that version of pawl, or another database."
             )
-        if newest is None:  # two who make them at once would be in each other's way
+        if probes_table is None:  # Lock, because concurrent table creation would conflict.
             self._rows(db, f"SELECT pg_advisory_lock({key('tables')})")
             self._rows(db, TABLES)
             self._rows(db, f"SELECT pg_advisory_unlock({key('tables')})")
 
     def asks_often(self) -> None:
-        """Have the server miss this process sooner, from its first question on: it is a worker."""
+        """Use the shorter idle session timeout of a fleet worker. Call this before the first
+        query."""
         self._silent = SILENT_WORKER
 
-    # -- who works on what -------------------------------------------------------------------------
+    # -- advisory locks ----------------------------------------------------------------------------
 
     def take(self, what: str) -> bool:
-        """Take this for as long as the process lives, or until it is given back as often as it was
-        taken; return False while another process has it."""
+        """Acquire a named advisory lock, or return False if another process holds it.
+
+        The lock is reentrant. It is held until the process exits or has released it as often as it
+        acquired it.
+        """
         with self._turn:
-            one = key(what)
-            if one in self._lacking:
+            lock_key = key(what)
+            if lock_key in self._lacking:
                 return False
-            if not self._held[one] and not self.ask("SELECT pg_try_advisory_lock(%s)", one)[0][0]:
+            if (
+                not self._held[lock_key]
+                and not self.ask("SELECT pg_try_advisory_lock(%s)", lock_key)[0][0]
+            ):
                 return False
-            self._held[one] += 1
+            self._held[lock_key] += 1
             return True
 
     def give_back(self, what: str) -> None:
         with self._turn:
-            one = key(what)
-            self._held[one] -= 1
-            if not self._held[one]:
-                del self._held[one]
-                self._lacking.discard(one)
-                with contextlib.suppress(psycopg.Error):  # a lost connection holds nothing
+            lock_key = key(what)
+            self._held[lock_key] -= 1
+            if not self._held[lock_key]:
+                del self._held[lock_key]
+                self._lacking.discard(lock_key)
+                with contextlib.suppress(psycopg.Error):  # A lost connection holds no locks.
                     assert self._db is not None
-                    self._rows(self._db, "SELECT pg_advisory_unlock(%s)", one)
+                    self._rows(self._db, "SELECT pg_advisory_unlock(%s)", lock_key)
 
     def lost(self) -> int:
-        """Return how often the connection was lost, and with it what was held."""
+        """Return how many times the connection, and with it every advisory lock, has been lost."""
         return self._lost
 
     def settled(self) -> bool:
-        """Return whether the others have had time to come back to their work after an outage."""
+        """Return whether other workers have had time to reacquire their locks after an outage."""
         return time.monotonic() > self._settles
 
     def clock_off(self) -> str:
-        """Return that this machine's clock is off, by the server's; "" within `CLOCK_OFF`."""
-        asked = time.time()
-        [(told,)] = self.ask("SELECT extract(epoch FROM clock_timestamp())::float8")
-        answered = time.time()
-        if asked - CLOCK_OFF <= told <= answered + CLOCK_OFF:
+        """Return an error message if the local clock differs from the database server's by more
+        than `CLOCK_OFF` seconds, or "" otherwise."""
+        sent_at = time.time()
+        [(server_time,)] = self.ask("SELECT extract(epoch FROM clock_timestamp())::float8")
+        received_at = time.time()
+        if sent_at - CLOCK_OFF <= server_time <= received_at + CLOCK_OFF:
             return ""
         return (
-            f"this machine's clock is {answered - told:+.0f} s off that of the journal {self}: "
-            "set up time synchronisation on both"
+            f"the local clock differs by {received_at - server_time:+.0f} s from the clock of the journal "
+            f"database {self}. Set up time synchronization on both hosts"
         )
 
     def taken(self, what: str) -> bool:
-        """Return whether any process has this, as of the last `look`."""
+        """Return whether any process held the named advisory lock at the last refresh."""
         self.look(self._fresh)
         return key(what) in self._taken or key(what) in self._held
 
     def look(self, fresh: float = 0.0) -> None:
-        """See who works on what, and what was written, unless that was seen `fresh` seconds ago.
+        """Refresh the cached advisory locks and journal revisions if they are older than `fresh`
+        seconds.
 
-        In this order: who has given a cluster back has written all before.
+        The locks are read first. A process finishes writing before it releases its cluster, so the
+        revision of an unlocked cluster is complete.
         """
         with self._turn:
             if time.monotonic() - self._looked <= fresh:
@@ -328,12 +364,13 @@ class Database:
                 "WHERE locktype = 'advisory' AND objsubid = 1 AND granted "
                 "AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
             )
-            self._taken = frozenset(one for (one,) in locks)
+            self._taken = frozenset(lock_key for (lock_key,) in locks)
             self._written = self._numbers(*self._written)
             self._looked = time.monotonic()
 
     def written(self, cluster: str) -> int:
-        """Return another number after each entry of this cluster, as of the last `look`."""
+        """Return a cached revision number that changes with each new journal entry of the
+        cluster."""
         with self._turn:
             if cluster not in self._written:
                 self._written |= self._numbers(cluster)
@@ -341,10 +378,10 @@ class Database:
             return self._written[cluster]
 
     def _numbers(self, *clusters: str) -> dict[str, int]:
-        written = self.ask(
+        rows = self.ask(
             "SELECT name, coalesce((SELECT max(id) FROM pawl.events WHERE cluster = name), 0)"
             " + coalesce((SELECT max(id) FROM pawl.plans WHERE cluster = name), 0)"
             " FROM unnest(%s::text[]) name",
             list(clusters),
         )
-        return dict(written)
+        return dict(rows)

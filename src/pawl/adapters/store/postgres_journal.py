@@ -1,9 +1,9 @@
-"""The journal of one cluster in the database of a fleet, append-only as the SQLite one is.
+"""The append-only journal of one cluster, stored in the fleet's PostgreSQL database.
 
-Two writers on two machines take their numbers in one order and may commit in the other. A reader
-that goes on after the highest number it has seen would miss the late one, an approval, say. So the
-writers of a cluster take turns: each holds a lock from before it takes its number until it has
-committed.
+Two concurrent writers can commit in the opposite order of their entry IDs. A reader that continues
+after the highest ID it has seen would then miss the late entry, which could be an approval. Writes
+to a cluster's journal are therefore serialized: each writer holds a lock from before it allocates
+an ID until it commits.
 """
 
 from __future__ import annotations
@@ -19,13 +19,14 @@ from pawl.model.plan import Plan
 
 
 class PostgresJournal:
-    """`pawl.ports.journal.Journal` over a database that others share."""
+    """The PostgreSQL implementation of `pawl.ports.journal.Journal`, shared between runners."""
 
     def __init__(self, database: Database, cluster: str) -> None:
         self._database, self._cluster = database, cluster
 
     def append(self, event: AnyEvent) -> None:
-        """`key` lets an entry be written once only, though it be sent again after an outage."""
+        """Append an event. A unique key prevents duplicates if the insert is retried after an
+        outage."""
         self._database.ask(
             "WITH turn AS MATERIALIZED (SELECT pg_advisory_xact_lock(%s)) "
             "INSERT INTO pawl.events (cluster, run, at, key, body) "
@@ -66,7 +67,8 @@ class PostgresJournal:
         return tuple(entries.event(self._database, *row) for row in rows)
 
     def runs(self) -> tuple[str, ...]:
-        """Each run is found by the index, whatever it has written."""
+        """Return the IDs of all runs, newest first, using the index instead of scanning all
+        events."""
         rows = self._database.ask(
             "WITH RECURSIVE known(run) AS ("
             "SELECT min(run) FROM pawl.events WHERE cluster = %s AND run > '' UNION ALL "

@@ -1,4 +1,5 @@
-"""The proof of the gates: what `pawl verify --history` found last, kept in the journal."""
+"""Store the latest result of `pawl verify --history`, the backtest of the metric checks, in the
+journal."""
 
 from __future__ import annotations
 
@@ -12,14 +13,17 @@ NAME = "gates-proof"
 
 
 class Proofs:
+    """Loads and saves the backtest of the metric checks."""
+
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
 
     def load(self) -> History | None:
-        """Return None where there is none, or it is of another pawl: then it proves nothing."""
-        found = self._journal.evidence(NAME)
+        """Return the latest backtest, or None if there is none or this version of pawl cannot
+        decode it."""
+        stored = self._journal.evidence(NAME)
         try:
-            return msgspec.json.decode(found[-1].data, type=History) if found else None
+            return msgspec.json.decode(stored[-1].data, type=History) if stored else None
         except msgspec.DecodeError:
             return None
 

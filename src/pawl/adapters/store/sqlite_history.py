@@ -1,4 +1,4 @@
-"""The history of `pawl watch` as one append-only SQLite file."""
+"""Store the event history of `pawl watch` in an append-only SQLite file."""
 
 from __future__ import annotations
 
@@ -26,7 +26,8 @@ _EVENT: msgspec.json.Decoder[AnyEvent] = msgspec.json.Decoder(AnyEvent)
 
 
 class SqliteHistory:
-    """`pawl.compat.ports.history.History` over one file. Every failure is a `PawlError`."""
+    """The SQLite implementation of `pawl.compat.ports.history.History`. All failures raise
+    `PawlError`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -55,16 +56,16 @@ class SqliteHistory:
     def events(self) -> tuple[AnyEvent, ...]:
         with self._told("read"):
             rows = self._db.execute("SELECT id, body FROM watch_events ORDER BY id").fetchall()
-        found = []
+        decoded = []
         for number, body in rows:
             try:
-                found.append(_EVENT.decode(body))
+                decoded.append(_EVENT.decode(body))
             except msgspec.DecodeError as error:
                 raise PawlError(
                     f"entry {number} of the history {self.path} cannot be read ({error}). Move the "
-                    "file away; then all that is open is told once more."
+                    "file away; pawl will then send notifications for all open findings again."
                 ) from error
-        return tuple(found)
+        return tuple(decoded)
 
     def close(self) -> None:
         self._db.close()
@@ -75,6 +76,6 @@ class SqliteHistory:
             yield
         except (sqlite3.Error, OSError) as error:
             raise PawlError(
-                f"the history {self.path} cannot be {verb}: {error}. Look at the disk and at the "
-                "file's owner; a damaged file can be moved away."
+                f"the history {self.path} cannot be {verb}: {error}. Check the disk and the file's "
+                "owner. If the file is corrupt, move it away."
             ) from error

@@ -1,8 +1,9 @@
-"""The journal as one append-only SQLite file. `pawl pause` writes while `pawl run` reads.
+"""The journal as an append-only SQLite file that several processes can use concurrently.
 
-The journal is attribution, attempts and timing, never the truth about the cluster. Each of its
-failures is therefore one sentence that says so: the run starts again what it has stopped, and goes
-on from the cluster's own state once there is a journal again.
+For example, `pawl pause` writes to the journal while `pawl run` reads it. The journal records who
+did what, attempts and timing; it is never the source of truth for cluster state. If the journal
+fails, the run restarts the components that it stopped, and can resume from the observed cluster
+state once a journal is available. Every error message explains this.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from pawl.model.plan import Plan
 
 SCHEMA_VERSION = 1
 BUSY_SECONDS = 60.0
-"""How long an append waits for another process's transaction: those last milliseconds, and as long
-as a disk that stalls takes for the flush."""
+"""Seconds for which a write waits for another process's transaction. Transactions normally take
+milliseconds, but flushing to a stalled disk can take much longer."""
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS events (
@@ -52,7 +53,8 @@ WITH RECURSIVE known (run) AS (
 SELECT run FROM known WHERE run NOTNULL
 ORDER BY (SELECT min(id) FROM events WHERE run = known.run) DESC
 """
-"""Goes from run to run in the index: GROUP BY would read the entry of every event."""
+"""Lists the runs with a skip scan of the index. GROUP BY would read the index entry of every
+event."""
 
 _ENDS = """
 SELECT id, body FROM events WHERE id IN (
@@ -64,7 +66,8 @@ SELECT id, body FROM events WHERE id IN (
 
 
 class SqliteJournal:
-    """`pawl.ports.journal.Journal` over one file. Every failure is a `JournalLost`."""
+    """The SQLite implementation of `pawl.ports.journal.Journal`. Storage failures raise
+    `JournalLost`."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -95,7 +98,8 @@ class SqliteJournal:
 
     def since(self, mark: int, *runs: str) -> tuple[tuple[AnyEvent, ...], int]:
         with self._told("read"):
-            # One statement: what is written meanwhile is then either seen, or after the new mark.
+            # With a single statement, a concurrent write is either returned now or has an ID after
+            # the new mark.
             rows = self._db.execute(
                 f"SELECT id, body FROM events WHERE run IN ({', '.join('?' * len(runs))}) "
                 "AND id > ? ORDER BY id",
@@ -104,7 +108,7 @@ class SqliteJournal:
         return tuple(entries.event(self.path, *r) for r in rows), rows[-1][0] if rows else mark
 
     def written(self) -> int:
-        try:  # without `_told`, which costs as much as the question
+        try:  # Avoid the `_told` context manager, which costs as much as the query.
             self._still_there(gone=True)
             return int(self._db.execute(_WRITTEN).fetchone()[0])
         except (sqlite3.Error, OSError) as error:
@@ -151,21 +155,25 @@ class SqliteJournal:
             return tuple(digest for (digest,) in rows)
 
     def _still_there(self, *, gone: bool = False) -> None:
-        """Raise if the file was deleted or replaced: writes to the open one would be lost. `gone`:
-        only if it was replaced, for whoever reads on in one that was moved away."""
+        """Raise JournalLost if the journal file was deleted or replaced, because writes would be
+        lost.
+
+        Args:
+            gone: Accept a missing file, so that a reader can keep using a journal that was moved.
+        """
         try:
-            now = os.stat(self.path).st_ino
+            inode = os.stat(self.path).st_ino
         except FileNotFoundError:
-            now = self._inode if gone else -1
-        if now != self._inode:
+            inode = self._inode if gone else -1
+        if inode != self._inode:
             raise JournalLost(
-                f"the journal {self.path} was deleted or replaced while in use: start pawl again, "
-                f"it begins a new one. {SAFE}"
+                f"the journal {self.path} was deleted or replaced while in use. Restart pawl to "
+                f"create a new journal. {SAFE}"
             )
 
     @contextmanager
     def _told(self, verb: str) -> Iterator[None]:
-        """Every failure of file or database as one sentence."""
+        """Convert SQLite and file system errors to `JournalLost`."""
         try:
             yield
         except (sqlite3.Error, OSError) as error:
@@ -176,18 +184,19 @@ class SqliteJournal:
 
 
 def _plainly(error: sqlite3.Error | OSError) -> str:
+    """Return the likely cause of a SQLite or file system error and how to fix it."""
     text = str(error).lower()
     if "malformed" in text or "not a database" in text:
-        return "it is damaged. Move it away and run again."
+        return "it is corrupt. Move it away and run again."
     if "full" in text or "no space" in text:
         return "the disk is full. Free some space and run again."
     if "i/o error" in text:
         return (
-            "its disk has an error, or was made read-only because of one. Look at `dmesg`, fix it "
-            "and run again."
+            "its disk has an I/O error, or was remounted read-only after one. Check `dmesg`, fix "
+            "the disk and run again."
         )
     if "readonly" in text or "read-only" in text or isinstance(error, PermissionError):
         return "it is read-only. Give this user write access to it and to its directory."
     if "locked" in text or "busy" in text:
-        return f"another process has held it for {BUSY_SECONDS:.0f} s. Look for a hung pawl."
+        return f"another process has held its lock for {BUSY_SECONDS:.0f} s. Check for a hung pawl."
     return f"{error}."

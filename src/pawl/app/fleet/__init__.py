@@ -1,1 +1,1 @@
-"""Many clusters at once: each followed by its journal, and the campaign that lets them begin."""
+"""Fleet use cases: track many clusters through their journals and start their upgrades in waves."""

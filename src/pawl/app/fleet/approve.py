@@ -1,6 +1,6 @@
-"""The plans of a wave that wait for an approval, and their approval by the digests that were shown.
+"""List the plans in a wave that need approval, and approve them in bulk by digest.
 
-`pawl.app.orders` approves each of them, as it does a single one.
+Each plan is approved through `pawl.app.orders`, exactly like a single plan.
 """
 
 from __future__ import annotations
@@ -22,13 +22,19 @@ from pawl.model.settings.fleet import Fleet, Wave
 from pawl.rules.approvals import asked
 from pawl.rules.run_view import RunView
 
-HOLDS_ALL = "Nothing new begins in the fleet until that is mended, or the cluster is in `skip`."
+HOLDS_ALL = "No new run starts in the fleet until you fix this or add the cluster to `skip`."
 
 
 class Unapproved(msgspec.Struct, frozen=True, kw_only=True):
-    """A plan that lacks approvals of these `names`, and of those that it waits for `later`. `file`
-    is its cluster's pawl.yaml, and `when` its run begins and is done by the campaign's calendar, if
-    it is approved now."""
+    """A plan that is waiting for approval.
+
+    Attributes:
+        plan: The plan to approve.
+        names: The missing approvals that the operator asked to give now.
+        later: The other approvals that the plan will still need.
+        file: The cluster's pawl.yaml.
+        when: The predicted start and end of the run if the plan is approved now.
+    """
 
     plan: Plan
     names: tuple[str, ...]
@@ -38,55 +44,68 @@ class Unapproved(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Waiting(msgspec.Struct, frozen=True, kw_only=True):
-    """What a wave waits for. `left_out`: a sentence for each cluster without a plan that can be
-    approved together with the others, and for each of the fleet whose journal cannot be read."""
+    """The pending approvals of a wave.
+
+    Attributes:
+        plans: The plans that can be approved together.
+        left_out: One message for each cluster of the wave that has no such plan, and for each
+            cluster of the fleet whose journal cannot be read.
+    """
 
     plans: tuple[Unapproved, ...]
     left_out: tuple[str, ...]
 
 
 async def waiting(fleet: Fleet, wave: Wave, names: Sequence[str]) -> Waiting:
-    """Return the plans of a wave that lack approvals of these names. Raises PawlError for a name
-    that none of them asks for."""
-    plans, known, unread = [], set[str](), dict[str, str]()
+    """Return the plans in a wave that still need any of the named approvals.
+
+    Raises:
+        PawlError: None of the plans requires an approval with one of these names.
+    """
+    plans, required, unreadable = [], set[str](), dict[str, str]()
     async with followed(fleet) as clusters:
-        every = await members(fleet, clusters, unread=unread)
-        left_out = [f"{name}: {why} {HOLDS_ALL}" for name, why in unread.items()]
-        entries = {e.cluster: e for e in foreseen(fleet, clusters, every, time.time())}
+        all_members = await members(fleet, clusters, unread=unreadable)
+        left_out = [f"{name}: {excluded} {HOLDS_ALL}" for name, excluded in unreadable.items()]
+        entries = {e.cluster: e for e in foreseen(fleet, clusters, all_members, time.time())}
         by_name = {c.name: c for c in clusters}
-        for member in (m for m in every if m.wave == wave.name and m.name not in unread):
+        for member in (m for m in all_members if m.wave == wave.name and m.name not in unreadable):
             cluster = by_name[member.name]
             try:
-                found = None if cluster.unread else _meant(cluster, names)
-                why = _alone(cluster, member, found)
-            except PawlError as error:  # that plan is of another pawl
-                found, why = None, str(error)
-            if why:
-                left_out.append(f"{member.name}: {why}")
-            elif found:
-                plan, view = found
-                known.update(asked(plan))
-                lacks = [n for n in asked(plan) if not view.approved(plan.digest, n)]
-                if now := tuple(n for n in lacks if n in names):
-                    later = tuple(n for n in lacks if n not in names)
+                pending = None if cluster.unread else _meant(cluster, names)
+                excluded = _alone(cluster, member, pending)
+            except PawlError as error:  # Another version of pawl created the plan.
+                pending, excluded = None, str(error)
+            if excluded:
+                left_out.append(f"{member.name}: {excluded}")
+            elif pending:
+                plan, view = pending
+                required.update(asked(plan))
+                missing = [n for n in asked(plan) if not view.approved(plan.digest, n)]
+                if requested := tuple(n for n in missing if n in names):
+                    later = tuple(n for n in missing if n not in names)
                     when, file = entries[member.name], cluster.path
                     plans.append(
-                        Unapproved(plan=plan, names=now, later=later, file=file, when=when)
+                        Unapproved(plan=plan, names=requested, later=later, file=file, when=when)
                     )
-    if known and (strange := [n for n in names if n not in known]):
-        have = ", ".join(sorted(known))
-        raise PawlError(f"no plan of {wave.name} asks for an approval {strange[0]!r}: {have}")
+    if required and (unknown := [n for n in names if n not in required]):
+        choices = ", ".join(sorted(required))
+        raise PawlError(
+            f"no plan in {wave.name} has an approval {unknown[0]!r}; available: {choices}"
+        )
     return Waiting(plans=tuple(plans), left_out=tuple(left_out))
 
 
 def _meant(cluster: Followed, names: Sequence[str]) -> tuple[Plan, RunView] | None:
-    """Return the plan that these names are about. Points of no return alone are those of the plan
-    that runs next: a newer one is only looked at until it is approved itself."""
+    """Return the plan to which the named approvals apply, with its run state.
+
+    An approval for a point of no return alone applies to the plan that runs next, not to a newer
+    plan that is still unapproved.
+    """
     return cluster.told.to_approve() if "plan" in names else cluster.told.to_do()
 
 
 def _alone(cluster: Followed, member: Member, found: tuple[Plan, RunView] | None) -> str:
-    """Return why nothing of a cluster can be approved with the rest of its wave, "" if it can."""
+    """Return the reason why a cluster is excluded from the bulk approval of its wave, or ""."""
     if member.skipped and member.begun is None:
         return member.skipped
     if cluster.unread:
@@ -94,19 +113,19 @@ def _alone(cluster: Followed, member: Member, found: tuple[Plan, RunView] | None
     if found is None:
         return "" if member.done else member.missing
     if found[0].goes_back and not found[1].run:
-        alone = cluster.completed(f"pawl approve {found[0].digest[:12]}")
-        return f"its plan goes back, and is approved by itself: {alone}"
+        command = cluster.completed(f"pawl approve {found[0].digest[:12]}")
+        return f"its plan is a rollback, which must be approved separately: {command}"
     return ""
 
 
 async def approve(plans: Iterable[Unapproved], *, by: str, why: str) -> tuple[str, ...]:
-    """Approve exactly these plans, whatever was made meanwhile; return a sentence for each that
-    could not be approved."""
+    """Approve exactly the given plans, even if newer plans exist, and return an error message for
+    each failure."""
     failed = []
-    for each in plans:
+    for pending in plans:
         try:
-            async with wiring.open_session(each.file, offline=True) as session:
-                orders.approve(session, each.plan, *each.names, by=by, why=why)
+            async with wiring.open_session(pending.file, offline=True) as session:
+                orders.approve(session, pending.plan, *pending.names, by=by, why=why)
         except PawlError as error:
-            failed.append(f"{each.plan.cluster}: {error}")
+            failed.append(f"{pending.plan.cluster}: {error}")
     return tuple(failed)

@@ -1,4 +1,4 @@
-"""One cluster of many, followed by its journal alone: nothing is asked of the cluster itself."""
+"""Track the status of one cluster in a fleet from its journal, without contacting the cluster."""
 
 from __future__ import annotations
 
@@ -26,35 +26,42 @@ from pawl.rules.standing import NOTHING, Standing, asks_to_accept, over, standin
 from pawl.rules.windows import near
 
 JUDGE_EVERY = 60.0
-"""Seconds after which a cluster whose journal is silent is judged anew, for windows open."""
+"""Seconds between status evaluations of a cluster whose journal has not changed. The status can
+still change, for example when a maintenance window opens."""
 JUDGE_ALIVE = 15.0
-"""The same while a process runs it, which may die."""
+"""Seconds between status evaluations while a process is upgrading the cluster, to detect a
+crash."""
 TAKEN_OVER = 60.0
-"""Seconds after which a run of a fleet that nobody drives needs a person."""
+"""Seconds after which a run that no fleet worker has taken over is reported as stopped."""
 TAKES_UP = 600.0
-"""Seconds after which what may work, and nobody has taken up, needs a person: cron calls
-`pawl fleet run` every few minutes."""
+"""Seconds after which a run that is ready but has not been started is reported as stopped. This
+allows for a cron job that calls `pawl fleet run` every few minutes."""
 CHECK_EVERY = 5.0
-"""Seconds between two looks at pawl.yaml."""
+"""Seconds between checks for changes to pawl.yaml."""
 PLANS = 14 * 86_400.0
-"""Seconds for which a plan that nobody has approved is shown."""
-UNREAD = Standing(kind="idle", why="Its journal is being read.")
+"""Age in seconds after which an unapproved plan is no longer shown."""
+UNREAD = Standing(kind="idle", why="Loading the journal.")
 
 
 class Followed:
-    """`standing` is what was seen last, and `alive` whether a process drives its run. One that
-    cannot be read stands as stopped, with the reason. `mistake`: what is wrong with its pawl.yaml;
-    then its journal alone is known."""
+    """A cluster in a fleet whose status is derived from its journal.
+
+    Attributes:
+        standing: The latest status. If the journal is unreadable, the status is "stopped".
+        alive: Whether a process is executing the cluster's run.
+        mistake: The error in the cluster's pawl.yaml, or "". With such an error, only the journal
+            is available.
+    """
 
     def __init__(self, path: Path, name: str, fleet: Fleet | None = None) -> None:
         self.path, self.name, self.fleet = path, name, fleet
         self.mistake = ""
         self.renamed = False
-        """Whether its pawl.yaml describes another cluster by now."""
+        """Whether the pawl.yaml file now names a different cluster."""
         self.standing = UNREAD
         self.alive = False
         self.since = 0.0
-        """When it came to stand so (Unix time), or was seen first."""
+        """Unix time when the cluster entered its current status or was first polled."""
         self._doubts: tuple[Doubt, ...] = ()
         self._judged = False
         self._stack = AsyncExitStack()
@@ -66,99 +73,114 @@ class Followed:
         self._driven = float("-inf")
         self._let = False
         self._free = float("inf")
-        """Since when it may work and nobody does (Unix time)."""
+        """Unix time since which the run has been ready without any process executing it."""
 
     @property
     def session(self) -> wiring.Session:
-        """The cluster, for what its journal answers. Raises PawlError while that cannot be read."""
+        """The session that provides access to the cluster's journal. Raises PawlError if the
+        cluster could not be loaded."""
         if self._session is None:
             raise PawlError(self.standing.why)
         return self._session
 
     @property
     def policy(self) -> PolicyConfig:
-        """Return what its pawl.yaml orders, under the windows and freezes of its fleet. Raises
-        PawlError as `session` does."""
-        own = self.session.config.policy
-        return self.fleet.over(own) if self.fleet else own
+        """Return the cluster's policy, combined with the fleet's maintenance windows and freezes.
+
+        Raises:
+            PawlError: The cluster could not be loaded.
+        """
+        cluster_policy = self.session.config.policy
+        return self.fleet.over(cluster_policy) if self.fleet else cluster_policy
 
     @property
     def zone(self) -> str:
-        """Return the time zone in which its people read times."""
+        """Return the time zone in which times are displayed for this cluster."""
         return self.policy.schedule.zone if self._session else "UTC"
 
     @property
     def unread(self) -> bool:
-        """Return whether its pawl.yaml, its journal or its plan cannot be used now; `standing` says
-        why."""
+        """Return whether the cluster's pawl.yaml, journal or plan is unusable. The cluster's status
+        contains the reason."""
         return not self._judged or bool(self.mistake)
 
     @property
     def told(self) -> Told:
-        """What its journal tells. Raises PawlError while it cannot be read."""
+        """The summary of the cluster's journal. Raises PawlError if the journal could not be
+        opened."""
         if self._told is None:
             raise PawlError(self.standing.why)
         return self._told
 
     @property
     def newer(self) -> str:
-        """Return the plan that takes the present one's place once it is approved; "" for none, also
-        where no plan counts now. Raises PawlError as `told` does."""
+        """Return the digest of a newer plan that will replace the current plan once approved, or
+        "".
+
+        Raises:
+            PawlError: The journal could not be opened.
+        """
         return self.told.newer if self.standing.plan else ""
 
     @property
     def view(self) -> RunView:
-        """Return the view of the newest run; when that is over, it knows none of its steps."""
+        """Return the state of the latest run. The state of a finished run does not include its
+        steps."""
         return self._told.view if self._told else RunView()
 
     async def open(self) -> None:
-        """Read pawl.yaml, anew when it has changed; `aclose` closes what this opens."""
+        """Load or reload the cluster's pawl.yaml and open its journal. Call `aclose` to close the
+        journal."""
         await self._stack.aclose()
         self._session = self._told = None
         config, self.mistake = load_known(self.path)
         self.renamed = config.cluster != self.name
         if self.renamed:
-            raise PawlError(f"{self.path} describes {config.cluster} now.")
-        opened = wiring.Session(config, self.path, self._stack)
-        self._session, self._told, self._written = opened, Told(opened.journal), -1
+            raise PawlError(f"{self.path} now describes a different cluster, {config.cluster}.")
+        new_session = wiring.Session(config, self.path, self._stack)
+        self._session, self._told, self._written = new_session, Told(new_session.journal), -1
 
     def completed(self, text: str) -> str:
-        """Return a text with this cluster's pawl.yaml in each command that it names: who reads of
-        many clusters copies it."""
+        """Add this cluster's `--config` option to each pawl command in the text, so that the
+        commands can be copied from fleet-wide output."""
         return completed(text, {"--config": str(self.path)})
 
     def obey(self, fleet: Fleet) -> None:
-        """Judge the cluster by what fleet.yaml says now."""
+        """Apply a changed fleet.yaml and reevaluate the cluster's status at the next poll."""
         self.fleet = fleet
         self.judge()
 
     def judge(self) -> None:
-        """Judge the cluster anew at the next look."""
+        """Force the cluster's status to be reevaluated at the next poll."""
         self._due = 0.0
 
     def doubt(self, found: Iterable[Doubt]) -> None:
-        """Let it wait for somebody who accepts what speaks against its last run, and holds others:
-        the campaign has found it."""
-        if self._doubts != (doubts := tuple(found)):
-            self._doubts = doubts
+        """Record the problems in the cluster's last run that block later waves until an operator
+        accepts them."""
+        if self._doubts != (updated := tuple(found)):
+            self._doubts = updated
             self.judge()
 
     def doubted(self) -> Doubt | None:
-        """Return what somebody may accept, so that others need not wait for it any more."""
+        """Return the first promotion blocker that an operator can still accept, or None. Data loss
+        cannot be accepted."""
         return next((d for d in self._doubts if not (d.lost or self.accepted(d))), None)
 
     def accepted(self, doubt: Doubt) -> bool:
-        """Return whether somebody has accepted what speaks against a run."""
+        """Return whether an operator has accepted this promotion blocker."""
         return self.told.given.approved(doubt.plan, doubt.run)
 
     def let(self, *, begin: bool) -> None:
-        """Note whether its campaign lets it begin."""
+        """Record whether the fleet scheduler allows this cluster's upgrade to start."""
         self._let = begin
 
     def continues(self, view: RunView) -> bool:
-        """Return whether a run that waits for its next window goes on by itself: its process waits
-        too, or cron calls `pawl run --no-wait` again, or a worker takes it up, or `pawl fleet run`,
-        which has begun it."""
+        """Return whether a run that is waiting for its next maintenance window will resume without
+        an operator.
+
+        The run can be resumed by its own waiting process, by a cron job that calls `pawl run
+        --no-wait`, by a fleet worker, or by the `pawl fleet run` that started it.
+        """
         state = self.session.state_dir
         return view.outcome == WAITING and (
             not view.waits
@@ -172,8 +194,11 @@ class Followed:
         await self._stack.aclose()
 
     def quiet(self, now: float) -> bool:
-        """Return whether a look would find nothing new. It costs microseconds: of a thousand
-        clusters most are quiet, and each is asked for twice a second."""
+        """Return whether polling this cluster would find no changes.
+
+        This check takes microseconds. Each of up to a thousand clusters is checked twice a second,
+        and most of them are unchanged.
+        """
         if self._session is None or now >= self._due or not 0 <= now - self._checked < CHECK_EVERY:
             return False
         try:
@@ -182,92 +207,93 @@ class Followed:
             return False
 
     async def look(self, now: float) -> bool:
-        """Read what is new, and return whether the cluster was judged anew."""
+        """Read new journal entries, and return whether the cluster's status was reevaluated."""
         before, due = self.standing, now
-        if now < self._checked:  # somebody has set the clock back
+        if now < self._checked:  # The system clock was set back.
             self._checked = self._due = 0.0
         try:
-            written = await self._number(now)
-            if written != self._written:
+            revision = await self._number(now)
+            if revision != self._written:
                 self.told.read()
-                self._written, self._due = written, now
+                self._written, self._due = revision, now
             if now < self._due:
                 return False
             self._stand(self._stands(now), now)
-            works = self.alive or launched(self.session.state_dir)
-            self._judged, self._due = True, now + (JUDGE_ALIVE if works else JUDGE_EVERY)
+            has_process = self.alive or launched(self.session.state_dir)
+            self._judged, self._due = True, now + (JUDGE_ALIVE if has_process else JUDGE_EVERY)
             return True
         except JournalLost as error:
-            why = str(error)
-        except PawlError as error:  # its plan is of another pawl, and stays so
-            why, due = str(error), now + JUDGE_EVERY
-        except Exception as error:  # whatever it is, the other clusters are looked at
-            self._session = None  # an event may have been taken in by half
-            why = f"Its journal cannot be shown: {error!r}"
-            if why != before.why:
-                print(f"pawl: {self.name}: {why}", file=sys.stderr)
+            reason = str(error)
+        except PawlError as error:  # The plan is from another version of pawl, so retry rarely.
+            reason, due = str(error), now + JUDGE_EVERY
+        except Exception as error:  # One broken cluster must not stop the polling of others.
+            self._session = None  # An event may have been applied only partially.
+            reason = f"The journal cannot be displayed: {error!r}"
+            if reason != before.why:
+                print(f"pawl: {self.name}: {reason}", file=sys.stderr)
         self._judged, self._due = False, due
-        stopped = Standing(kind="stopped", why=why)
+        stopped = Standing(kind="stopped", why=reason)
         self._stand(stopped if self.alive else self._skipped() or stopped, now)
         return self.standing != before
 
     def _stand(self, found: Standing, now: float) -> None:
-        """Let the cluster stand so from now on."""
+        """Update the cluster's status, and record the time if its kind has changed."""
         if found.kind != self.standing.kind:
             self.since = now
         self.standing = replace(found, why=self.completed(found.why))
 
     async def _number(self, now: float) -> int:
-        """Return the number of what the journal holds. Opens the cluster where it is not open, and
-        again once its pawl.yaml has changed or another journal lies in the old one's place."""
+        """Return the journal's revision number, reopening the cluster if its pawl.yaml has changed
+        or its journal file was replaced."""
         if now - self._checked >= CHECK_EVERY:
-            config, self._checked = _state_of(self.path), now
-            if config != self._config or self.mistake:  # another file may have had it
-                self._config, self._session = config, None
+            fingerprint, self._checked = _state_of(self.path), now
+            if fingerprint != self._config or self.mistake:  # The error may be in another file.
+                self._config, self._session = fingerprint, None
         if self._session is not None:
             try:
                 return self._session.journal.written()
             except PawlError:
-                pass  # what is wrong with it is told by opening it again
+                pass  # Reopening the journal reports the actual error.
         await self.open()
         return self.session.journal.written()
 
     def to_do(self, now: float) -> tuple[Plan, RunView] | None:
-        """Return the plan that is to be run or is running, with the view of its run."""
+        """Return the plan that is running or will run next, with its run state, or None."""
         return self.told.to_do(since=now - PLANS)
 
     def _stands(self, now: float) -> Standing:
-        session, found = self.session, self.to_do(now)
-        view = found[1] if found else RunView()
+        session, pending = self.session, self.to_do(now)
+        view = pending[1] if pending else RunView()
         if driven(session.lock, view.run):
             self._driven = now
-        # Where there are workers, the next one goes on with it.
-        missed = TAKEN_OVER if session.config.store else 0.0
-        self.alive = not view.outcome and 0 <= now - self._driven <= missed
+        # With a shared database, another worker takes over the run.
+        grace_period = TAKEN_OVER if session.config.store else 0.0
+        self.alive = not view.outcome and 0 <= now - self._driven <= grace_period
         skipped = None if view.run else self._skipped()
-        if skipped and (found or self.mistake or not self.view.run):
+        if skipped and (pending or self.mistake or not self.view.run):
             return skipped
         if self.mistake:
             return Standing(kind="stopped", why=self.mistake)
-        if found is not None:
+        if pending is not None:
             alive = self.alive or self.continues(view)
-            stands = standing(*found, now, self.policy, alive=alive)
-            said = "" if view.run else fallen(session.state_dir, found[0].source.taken_at)
-            if stands.kind == "waiting" and said:
-                why = f"It was started, and has ended before it began: {said}"
-                return replace(stands, kind="stopped", why=why)
-            return self._unless_idle(stands, *found, now)
+            current = standing(*pending, now, self.policy, alive=alive)
+            last_output = "" if view.run else fallen(session.state_dir, pending[0].source.taken_at)
+            if current.kind == "waiting" and last_output:
+                why = f"The pawl process exited before the run started: {last_output}"
+                return replace(current, kind="stopped", why=why)
+            return self._unless_idle(current, *pending, now)
         if doubt := self.doubted():
             return asks_to_accept(doubt.plan, doubt.run, doubt.why)
         return over(self.view) if self.view.run else NOTHING
 
     def _skipped(self) -> Standing | None:
-        """Return how it stands if fleet.yaml skips it: it needs nobody."""
+        """Return an idle status if fleet.yaml skips this cluster, or None otherwise."""
         why = self.fleet.skips(self.name) if self.fleet else ""
         return replace(NOTHING, why=why) if why else None
 
     def _unless_idle(self, stands: Standing, plan: Plan, view: RunView, now: float) -> Standing:
-        """Return how it stands: stopped, if it may work and nobody has taken it up for a while."""
+        """Return the given status, or "stopped" if the run has been ready for too long without any
+        process executing it."""
         session, policy = self.session, self.policy
         idle = (
             stands.kind == "waiting"
@@ -278,15 +304,17 @@ class Followed:
         if now - self._free < TAKES_UP:
             return stands
         since = near(self._free, now, self.zone)
-        may = "go on, and nobody has gone on with" if view.run else "begin, and nobody has begun"
-        how = "fleet work" if session.config.store else f"run {view.run or plan.digest[:12]}"
-        return replace(stands, kind="stopped", why=f"Since {since} it may {may} it: pawl {how}.")
+        action = "resume" if view.run else "start"
+        command = "fleet work" if session.config.store else f"run {view.run or plan.digest[:12]}"
+        why = f"The run has been ready to {action} since {since}, but no process has picked it up"
+        return replace(stands, kind="stopped", why=f"{why}: pawl {command}.")
 
 
 def _state_of(path: Path) -> tuple[int, ...]:
-    """Return what differs once a file was written or replaced."""
+    """Return a file's modification time, inode and size, or an empty tuple if the file is
+    inaccessible."""
     try:
-        found = os.stat(path)
+        stat = os.stat(path)
     except OSError:
         return ()
-    return found.st_mtime_ns, found.st_ino, found.st_size
+    return stat.st_mtime_ns, stat.st_ino, stat.st_size

@@ -1,4 +1,5 @@
-"""Runs as processes of their own: one that crashes takes neither the page nor another run along."""
+"""Start each run as a separate process, so that a crash affects neither the web UI nor other
+runs."""
 
 from __future__ import annotations
 
@@ -14,34 +15,44 @@ from pawl.model.text import line
 from pawl.ports.lock import LocalLock
 from pawl.probes.process import detached
 
-if TYPE_CHECKING:  # which loads all that an upgrade needs
+if TYPE_CHECKING:  # Importing this module loads the entire upgrade engine.
     from pawl.app.cluster import Cluster
 
 LOG = "launched.log"
-"""File beside the journal that holds what such a run has printed last."""
+"""The file in the state directory that contains the output of the last launched process."""
 TOLD = 500
-"""Letters of it that are told."""
+"""Number of characters from the end of the launch log that are shown in a status message."""
 NOTE = "launched"
-"""File beside the journal that names the process, so that others know whether it lives: a run may
-wait for its window, or measure the cluster as it is, before its journal begins. A line for each
-start of the same plan, the last one last."""
+"""The file in the state directory that identifies the launched process, so that other processes can
+check whether it is alive. A run may wait for its maintenance window or measure a baseline before it
+writes to the journal. The file has one line per launch of the same plan, oldest first."""
 RESTS, RESTS_MOST = 60.0, 3600.0
-"""Seconds from a start that led to no run until the next one; twice as long each time."""
+"""Seconds to wait before relaunching a plan whose process exited early. The delay doubles each
+time."""
 TRIES = 8
-"""Starts that are remembered: after so many it rests longest."""
+"""Number of launches that are recorded, which is enough to reach the maximum backoff."""
 
 
 class Launcher:
-    """Starts `pawl run`, which waits for windows and approvals by itself. `fleet`: the file whose
-    windows and freezes hold the runs too, and whose page shows them."""
+    """Starts `pawl run` in the background. That process waits for maintenance windows and approvals
+    itself.
+
+    Args:
+        fleet: The fleet.yaml whose windows and freezes also apply to the runs, and whose web UI
+            shows them.
+    """
 
     def __init__(self, fleet: Path | None = None) -> None:
         self._fleet = fleet
         self._children: list[subprocess.Popen[bytes]] = []
 
     def run(self, config: Path, state: Path, what: str) -> None:
-        """Start a run of this plan or run, which outlives its starter. Does nothing while one that
-        was started so still lives."""
+        """Start a detached `pawl run` for a plan digest or run ID, unless a previously launched
+        process is still alive.
+
+        Raises:
+            PawlError: The process could not be started.
+        """
         if self.lives(state):
             return
         argv = [sys.executable, "-m", "pawl", "run", what, "--config", str(config)]
@@ -57,33 +68,39 @@ class Launcher:
             raise PawlError(f"pawl run could not be started: {error.strerror}") from error
 
     def lives(self, state: Path) -> bool:
-        """Return whether a run that was started so lives, if only to wait for its window."""
-        self._children = [c for c in self._children if c.poll() is None]  # else they look alive
+        """Return whether a launched process is alive, even if it is only waiting for a maintenance
+        window."""
+        # Reap exited children, because zombie processes would appear to be alive.
+        self._children = [c for c in self._children if c.poll() is None]
         return launched(state)
 
 
 def fallen(state: Path, since: float) -> str:
-    """Return what a run has said last that was started so after `since` (Unix time) and lives no
-    more; "" for none. Where it ended before its journal began, nothing else tells why."""
+    """Return the last output of a process that was launched after `since` (Unix time) and has
+    exited, or "" if there is no such process.
+
+    If the process exited before it wrote to the journal, this output is the only record of the
+    cause.
+    """
     try:
         if launched(state) or (state / NOTE).stat().st_mtime < since:
             return ""
-        return line((state / LOG).read_text(errors="replace"))[-TOLD:] or "it said nothing"
+        return line((state / LOG).read_text(errors="replace"))[-TOLD:] or "no output"
     except OSError:
         return ""
 
 
 def rests(state: Path, plan: str) -> float:
-    """Return until when (Unix time) a plan is not started again whose last start led to no run; 0
-    where there was none."""
+    """Return the Unix time before which a plan must not be relaunched, or 0 if it has never been
+    launched."""
     if not (tries := len(_tries(state, plan))):
         return 0.0
     return (state / NOTE).stat().st_mtime + min(RESTS * 2.0 ** (tries - 1), RESTS_MOST)
 
 
 def started(state: Path, run: str, operator: str) -> bool:
-    """Return whether this run was gone on with so, or begun by a process that was started so, and
-    not by somebody in a shell."""
+    """Return whether a `Launcher` started or resumed this run, rather than an operator in a
+    shell."""
     try:
         words = (state / NOTE).read_text().split()
     except (OSError, UnicodeDecodeError):
@@ -92,7 +109,7 @@ def started(state: Path, run: str, operator: str) -> bool:
 
 
 def _tries(state: Path, plan: str) -> list[str]:
-    """Return the lines of `NOTE` that are about this plan."""
+    """Return the lines of the launch file that belong to this plan."""
     try:
         lines = (state / NOTE).read_text().splitlines()
     except (OSError, UnicodeDecodeError):
@@ -101,31 +118,36 @@ def _tries(state: Path, plan: str) -> list[str]:
 
 
 def driven(lock: LocalLock, run: str) -> bool:
-    """Return whether a process works on this run: any of the fleet, or one on this machine, which
-    may have done so last and still live. Without a fleet, that of another machine counts as gone:
-    nobody here can tell."""
+    """Return whether a live process is executing this run, either locally or as a fleet worker.
+
+    Without a shared database, a process on another host cannot be detected and counts as exited.
+    """
     note = lock.read()
     return lock.elsewhere() or (note.run == run and lives_here(note.holder))
 
 
 def at_work(cluster: Cluster) -> str:
-    """Say which run changes the cluster now, so that nobody takes what it has stopped for a fault;
-    "" for none."""
+    """Return a notice if a run is currently changing the cluster, or "" otherwise.
+
+    The notice keeps operators from mistaking the components that pawl stopped for an outage.
+    """
     if not cluster.config.store and not Path(cluster.config.state).exists():
-        return ""  # nothing has run yet, and who only looks leaves nothing behind
+        return ""  # No run exists yet, and a read-only command must not create the journal.
     run = next(iter(cluster.journal.runs()), "")
     if not run or not driven(cluster.lock, run):
         return ""
     view = view_of(cluster.journal, run)
-    if view.outcome:  # its process waits for the next window, say
+    if view.outcome:  # For example, the process is waiting for the next maintenance window.
         return ""
     steps = ", ".join(view.running) or "between two steps"
-    return f"pawl is at work here ({steps}), and stops things for it: `pawl runs`"
+    return f"a pawl run is in progress ({steps}) and may have stopped components: `pawl runs`"
 
 
 def launched(state: Path) -> bool:
-    """Return whether a run that some `Launcher` on this machine has started for this cluster still
-    lives. Lock and Lease keep a second one out where another machine has started one."""
+    """Return whether a process that a local `Launcher` started for this cluster is still alive.
+
+    Processes on other hosts are not detected; the lock and the Lease prevent concurrent runs.
+    """
     try:
         last = (state / NOTE).read_text().rpartition("\n")[2]
         return lives_here(last.partition(" ")[0])

@@ -1,4 +1,5 @@
-"""A campaign over many clusters: what their journals say, as the pure decision needs it."""
+"""Convert the journals of a fleet's clusters into scheduler input, and start the runs that the
+scheduler allows."""
 
 from __future__ import annotations
 
@@ -33,15 +34,15 @@ from pawl.rules.standing import cut_off
 from pawl.rules.windows import shown
 
 GUESS = 3600.0
-"""Seconds that a run takes where no cluster of the fleet has a plan yet."""
+"""The assumed duration of a run when no cluster in the fleet has a plan yet."""
 Landed = dict[str, dict[str, Doubt | None]]
-"""Newest run of a cluster -> what speaks against each product that it has, and against that run as
-a whole, which is named ""."""
+"""Promotion blockers by the ID of a cluster's latest run, then by component. The key "" holds the
+blocker for the run as a whole."""
 
 
 @asynccontextmanager
 async def followed(fleet: Fleet) -> AsyncIterator[tuple[Followed, ...]]:
-    """Yield the clusters of a fleet, each as its journal tells it now."""
+    """Open the journals of all clusters in a fleet, poll each once, and yield the clusters."""
     clusters = tuple(Followed(file, name, fleet) for name, file in clusters_of(fleet).items())
     try:
         for cluster in clusters:
@@ -58,24 +59,34 @@ async def members(
     landed: Landed | None = None,
     unread: dict[str, str] | None = None,
 ) -> tuple[Member, ...]:
-    """Return every cluster of the campaign, as it was seen last. Raises ConfigError for one that
-    belongs to no wave, and PawlError for one whose journal cannot be read, unless it is skipped.
+    """Return the scheduler's view of each cluster, as of the last poll.
 
-    `landed` keeps what reports say of runs that are done, for who asks again: they take their time,
-    and are made in a thread. `unread` gets the clusters whose journal cannot be read, and why, for
-    who begins nothing by the answer: these count as failed then."""
+    Args:
+        fleet: The fleet configuration.
+        clusters: The tracked clusters.
+        landed: A cache of promotion blockers for repeated calls. Finding blockers requires building
+            run reports, which is slow and runs in a thread.
+        unread: If given, clusters with an unreadable journal count as failed, and their errors are
+            stored here instead of being raised. Do not start runs based on such a result.
+
+    Raises:
+        ConfigError: A cluster belongs to no wave, or `skip` names an unknown cluster.
+        PawlError: The journal of a cluster that is not skipped cannot be read.
+    """
     now, landed = time.time(), {} if landed is None else landed
-    found: list[Member] = []
+    collected: list[Member] = []
     plans: dict[str, Plan] = {}
     done: dict[str, str] = {}
-    lost = []
+    problems = []
     clusters = tuple(clusters)
     for cluster in clusters:
         wave = fleet.wave_of(cluster.name)
         if wave is None:
-            lost.append(f"waves: no wave has the cluster `{cluster.name}`; add it to one")
+            problems.append(
+                f"waves: the cluster `{cluster.name}` is not in any wave; add it to one"
+            )
             continue
-        await checkpoint()  # the page is answered meanwhile
+        await checkpoint()  # Let the web UI serve requests in between.
         try:
             member, plan = _member(cluster, wave, fleet, now)
             if (member.landed or member).done and not member.skipped:
@@ -89,83 +100,95 @@ async def members(
                 if unread is None:
                     raise
                 unread[cluster.name] = str(error)
-                member = replace(member, begun=now, failed="Its journal cannot be read.")
+                member = replace(member, begun=now, failed="The journal cannot be read.")
         missing = cluster.completed(cluster.mistake or member.missing)
-        found.append(replace(member, missing=missing, failed=cluster.completed(member.failed)))
+        collected.append(replace(member, missing=missing, failed=cluster.completed(member.failed)))
         if plan is not None and not (cluster.mistake or member.skipped):
             plans[cluster.name] = plan
     for name in (s.cluster for s in fleet.skip if s.cluster not in {c.name for c in clusters}):
-        lost.append(f"skip: no cluster is named `{name}`; correct the name, or remove the line")
-    if lost:
-        raise ConfigError("fleet.yaml", lost)
-    usual = median([m.seconds for m in found if not m.guessed] or [GUESS])
-    coming = {"", *(product for m in found if m.begun is None for product in m.to)}
-    waiting = {m.wave for m in found if m.begun is None and not m.skipped}
-    known = []
-    for m, cluster in zip(found, clusters, strict=True):
-        said = landed[done[m.name]] if m.name in done else {}
-        doubts = dict.fromkeys(d for p in sorted(coming & said.keys()) if (d := said[p]))
-        left = [d for d in doubts if not cluster.accepted(d)]
-        against = cluster.completed(" ".join(d.sentence for d in left))
-        cluster.doubt(left if waiting - {m.wave} and not m.skipped else ())
-        last = replace(m.landed, against=against) if m.landed else None
-        m = replace(m, landed=last, against="" if last else against)
-        known.append(replace(m, seconds=usual) if m.guessed else m)
-    return tuple(m for w in fleet.waves for m in _with_firsts(w, known, plans, now))
+        problems.append(f"skip: no cluster is named `{name}`; correct the name, or remove the line")
+    if problems:
+        raise ConfigError("fleet.yaml", problems)
+    median_seconds = median([m.seconds for m in collected if not m.guessed] or [GUESS])
+    pending_products = {"", *(product for m in collected if m.begun is None for product in m.to)}
+    pending_waves = {m.wave for m in collected if m.begun is None and not m.skipped}
+    result = []
+    for m, cluster in zip(collected, clusters, strict=True):
+        by_product = landed[done[m.name]] if m.name in done else {}
+        blockers = dict.fromkeys(
+            d for p in sorted(pending_products & by_product.keys()) if (d := by_product[p])
+        )
+        unaccepted = [d for d in blockers if not cluster.accepted(d)]
+        blocker_text = cluster.completed(" ".join(d.sentence for d in unaccepted))
+        cluster.doubt(unaccepted if pending_waves - {m.wave} and not m.skipped else ())
+        last = replace(m.landed, against=blocker_text) if m.landed else None
+        m = replace(m, landed=last, against="" if last else blocker_text)
+        result.append(replace(m, seconds=median_seconds) if m.guessed else m)
+    return tuple(m for w in fleet.waves for m in _with_firsts(w, result, plans, now))
 
 
 def answered(
     fleet: Fleet, clusters: Iterable[Followed], known: Sequence[Member], now: float
 ) -> dict[str, Answer]:
-    """Return what the campaign answers each cluster that has not begun, with whole commands."""
-    found = decide(fleet.waves, known, now)
+    """Return the scheduler's decision for each cluster that has not started, with `--config` added
+    to the commands in its message."""
+    decisions = decide(fleet.waves, known, now)
     return {
-        c.name: replace(answer, why=c.completed(answer.why))
+        c.name: replace(decision, why=c.completed(decision.why))
         for c in clusters
-        if (answer := found.get(c.name))
+        if (decision := decisions.get(c.name))
     }
 
 
 def foreseen(
     fleet: Fleet, clusters: Iterable[Followed], known: Sequence[Member], now: float
 ) -> tuple[Entry, ...]:
-    """Return the campaign's calendar, with whole commands."""
-    of = {c.name: c for c in clusters}
+    """Return the predicted rollout calendar, with `--config` added to the commands in its
+    messages."""
+    by_name = {c.name: c for c in clusters}
     entries = calendar(fleet.waves, known, now)
-    return tuple(replace(e, why=of[e.cluster].completed(e.why)) for e in entries)
+    return tuple(replace(e, why=by_name[e.cluster].completed(e.why)) for e in entries)
 
 
 def begin(
     clusters: Iterable[Followed], answers: Mapping[str, Answer], launcher: Launcher | None
 ) -> tuple[str, ...]:
-    """Start the runs that may begin by these answers, and return the names of their clusters;
-    without a launcher none is started. Raises ConfigError where workers do that: who decides beside
-    them would begin more than the caps allow."""
+    """Start the runs that the scheduler allows, and return the names of their clusters.
+
+    If `launcher` is None, only return the names.
+
+    Raises:
+        ConfigError: Fleet workers manage one of the clusters. A second scheduler could exceed the
+            concurrency limits of the waves.
+    """
     ready = [c for c in clusters if isinstance(answers.get(c.name), Begin)]
     for cluster in ready:
         session = cluster.session
         if launcher is not None:
             if session.config.store:
-                why = f"store: `pawl fleet work` begins the runs of {cluster.name}, and nobody else"
+                why = f"store: only `pawl fleet work` may start runs on {cluster.name}"
                 raise ConfigError(str(cluster.path), [why])
-            found = cluster.told.to_do()  # the journal may hold another plan by now
-            if found and not approvals.of_plan(*found, cluster.policy):
-                launcher.run(cluster.path, session.state_dir, found[0].digest)
+            pending = cluster.told.to_do()  # The journal may contain a newer plan by now.
+            if pending and not approvals.of_plan(*pending, cluster.policy):
+                launcher.run(cluster.path, session.state_dir, pending[0].digest)
     return tuple(c.name for c in ready)
 
 
 def go_on(clusters: Iterable[Followed], launcher: Launcher | None) -> tuple[str, ...]:
-    """Go on with runs that a launcher has begun, and whose process has died; return the names of
-    their clusters. Without a launcher none is started, nor what a person or a window holds. The
-    cluster's Lease and the epochs on its hosts keep out a process that lives after all."""
-    now, left = time.time(), []
+    """Resume launched runs whose process has died, and return the names of their clusters.
+
+    Runs that are waiting for an operator or a maintenance window are not resumed. If `launcher` is
+    None, only return the names. If the old process is in fact alive, the Lease and the fencing
+    epochs on the hosts prevent concurrent changes.
+    """
+    now, resumed = time.time(), []
     for cluster in clusters:
-        found = None if cluster.unread or cluster.session.config.store else cluster.to_do(now)
-        if found is None or not found[1].run:
+        pending = None if cluster.unread or cluster.session.config.store else cluster.to_do(now)
+        if pending is None or not pending[1].run:
             continue
-        (plan, view), state = found, cluster.session.state_dir
+        (plan, view), state = pending, cluster.session.state_dir
         run = view.run
-        if view.outcome == "interrupted":  # by a signal: its machine was restarted, say
+        if view.outcome == "interrupted":  # By a signal, for example when the runner rebooted.
             run, view = "", replace(view, outcome=WAITING)
         if (
             started(state, run, view.operator)
@@ -173,21 +196,21 @@ def go_on(clusters: Iterable[Followed], launcher: Launcher | None) -> tuple[str,
             and rests(state, view.run) <= now
             and hours.goes_on(plan, view, now, cluster.policy.schedule)
         ):
-            left.append(cluster.name)
+            resumed.append(cluster.name)
             if launcher is not None:
                 launcher.run(cluster.path, state, view.run)
-    return tuple(left)
+    return tuple(resumed)
 
 
 def _against(path: Path, run: str) -> dict[str, Doubt | None]:
-    """Return what reports say against going on after a run that is done, as `Landed` has it."""
+    """Return the promotion blockers in the reports of a cluster's completed runs, by component."""
 
     async def read() -> dict[str, Doubt | None]:
         async with AsyncExitStack() as stack:
             session = wiring.Session(load_known(path)[0], path, stack)
             runs = {**brought(session.journal), "": run}
-            said = {each: against(session, each) for each in set(runs.values())}
-            return {product: said[each] for product, each in runs.items()}
+            by_run = {run_id: against(session, run_id) for run_id in set(runs.values())}
+            return {product: by_run[run_id] for product, run_id in runs.items()}
 
     return anyio.run(read)
 
@@ -195,21 +218,27 @@ def _against(path: Path, run: str) -> dict[str, Doubt | None]:
 def _with_firsts(
     wave: Wave, known: Sequence[Member], plans: dict[str, Plan], now: float
 ) -> list[Member]:
-    """Return the clusters of a wave, those marked that go first. `plans`: without those of clusters
-    that cannot begin until somebody mends them; another one goes in their place."""
-    mine = [m for m in known if m.wave == wave.name]
+    """Return the clusters of a wave, with the canary clusters marked.
+
+    `plans` must omit clusters that cannot start until an operator fixes them, so that other
+    clusters are selected instead.
+    """
+    in_wave = [m for m in known if m.wave == wave.name]
     if not wave.first:
-        return mine
-    able = {m.name for m in mine if m.name in plans and may_go_first(m, mine, now)}
-    shown = {m.name: lessons(plans[m.name]) if m.name in able else frozenset() for m in mine}
-    firsts = teachers(shown, wave.first)
-    return [replace(m, first=m.name in firsts) for m in mine]
+        return in_wave
+    eligible = {m.name for m in in_wave if m.name in plans and may_go_first(m, in_wave, now)}
+    features = {
+        m.name: lessons(plans[m.name]) if m.name in eligible else frozenset() for m in in_wave
+    }
+    canaries = teachers(features, wave.first)
+    return [replace(m, first=m.name in canaries) for m in in_wave]
 
 
 def _member(cluster: Followed, wave: Wave, fleet: Fleet, now: float) -> tuple[Member, Plan | None]:
-    """Return how a cluster stands, with its plan; None where it has none that others learn from."""
-    session, told = cluster.session, cluster.told
-    view = told.view
+    """Return the scheduler's view of a cluster and the plan that makes it a canary candidate, or
+    None if it has no such plan."""
+    session, journal_summary = cluster.session, cluster.told
+    view = journal_summary.view
     member = Member(
         name=cluster.name,
         wave=wave.name,
@@ -219,41 +248,53 @@ def _member(cluster: Followed, wave: Wave, fleet: Fleet, now: float) -> tuple[Me
         skipped=fleet.skips(cluster.name),
     )
     try:
-        if found := told.to_do():
-            plan, view = found
+        if pending := journal_summary.to_do():
+            plan, view = pending
         elif view.run:
-            plan = told.plan(view.plan)
-        elif cluster.unread and not cluster.mistake:  # its database is away
+            plan = journal_summary.plan(view.plan)
+        elif cluster.unread and not cluster.mistake:  # The database is unavailable.
             raise JournalLost(cluster.standing.why)
         else:
-            return replace(member, missing="It has no plan yet: pawl plan --to VERSION."), None
+            return replace(member, missing="No plan exists yet: pawl plan --to VERSION."), None
     except JournalLost:
         raise
-    except PawlError as error:  # it is of another pawl, which holds no other cluster
+    except PawlError as error:  # A plan from another version of pawl fails only this cluster.
         member = replace(member, begun=view.started_at or now, unfinished=_unfinished(view))
         return replace(member, failed=str(error)), None
-    member = replace(member, seconds=told.seconds(plan), guessed=False)
+    member = replace(member, seconds=journal_summary.seconds(plan), guessed=False)
     if view.run:
         return _ran(cluster, member, plan, view, now), plan
-    taken = launched(session.state_dir) or session.lock.elsewhere()
-    missing, landed = approvals.of_plan(plan, view, cluster.policy), None
-    teaches: Plan | None = plan
-    if not taken and not missing and (again := rests(session.state_dir, plan.digest)) > now:
-        said = fallen(session.state_dir, plan.source.taken_at)
+    has_process = launched(session.state_dir) or session.lock.elsewhere()
+    missing, previous_run = approvals.of_plan(plan, view, cluster.policy), None
+    canary_plan: Plan | None = plan
+    if (
+        not has_process
+        and not missing
+        and (retry_at := rests(session.state_dir, plan.digest)) > now
+    ):
+        last_output = fallen(session.state_dir, plan.source.taken_at)
         missing = (
-            "Its run has ended before it began, and is started again at "
-            f"{shown(again, cluster.zone)} or by `pawl run {plan.digest[:12]}`: {said}"
+            "The pawl process exited before the run started. It will be retried at "
+            f"{shown(retry_at, cluster.zone)}, or run `pawl run {plan.digest[:12]}`: {last_output}"
         )
-        teaches = None
-    if missing and not taken and told.view.outcome == "done":
-        last = _ran(cluster, member, told.plan(told.view.plan), told.view, now)
-        landed = last if last.done else None
-    member = replace(member, begun=now if taken else None, missing=missing, landed=landed)
-    return _leads(member, plan), teaches
+        canary_plan = None
+    if missing and not has_process and journal_summary.view.outcome == "done":
+        last = _ran(
+            cluster,
+            member,
+            journal_summary.plan(journal_summary.view.plan),
+            journal_summary.view,
+            now,
+        )
+        previous_run = last if last.done else None
+    member = replace(
+        member, begun=now if has_process else None, missing=missing, landed=previous_run
+    )
+    return _leads(member, plan), canary_plan
 
 
 def _gone(cluster: Followed, wave: Wave, skipped: str) -> Member:
-    """Return a cluster of which nothing can be read."""
+    """Return a scheduler placeholder for a cluster whose journal cannot be read."""
     return Member(
         name=cluster.name, wave=wave.name, seconds=0.0, guessed=True, schedule=Schedule(),
         skipped=skipped,
@@ -265,12 +306,13 @@ def _leads(member: Member, plan: Plan) -> Member:
 
 
 def _ran(cluster: Followed, member: Member, plan: Plan, view: RunView, now: float) -> Member:
-    """Return a cluster as its newest run has left it."""
+    """Add the start time, end time and failure of a cluster's latest run to its scheduler entry."""
     lock, state = cluster.session.lock, cluster.session.state_dir
-    # In a fleet it is at work though its process has ended: the next worker goes on with it.
+    # With a shared database, a run stays active after its process exits, because another worker
+    # resumes it.
     shared = bool(cluster.session.config.store)
-    works = lock.elsewhere() if shared else driven(lock, view.run) or launched(state)
-    failed = cut_off(view, alive=shared or works or cluster.continues(view))
+    has_process = lock.elsewhere() if shared else driven(lock, view.run) or launched(state)
+    failed = cut_off(view, alive=shared or has_process or cluster.continues(view))
     if view.outcome not in ("", "done", WAITING):
         failed = view.outcome_why
     ends = 0.0
@@ -279,10 +321,10 @@ def _ran(cluster: Followed, member: Member, plan: Plan, view: RunView, now: floa
         times = forecast(plan, view, now, cluster.policy)
         ends, failed = (times.ends, failed) if times else (0.0, held.why if held else "")
     if view.outcome == "done" and plan.goes_back:
-        failed = "Its upgrade was taken back; to go forward again, make a new plan."
+        failed = "The upgrade was rolled back. To upgrade again, create a new plan."
     done = view.ended_at if view.outcome == "done" and not failed else None
-    if works:
-        done = None  # who drove it has checks to make, and to judge it
+    if has_process:
+        done = None  # The runner process still has post-upgrade checks to run and evaluate.
     member = _leads(replace(member, begun=view.started_at, ends=ends), plan)
     return replace(member, done=done, failed=failed, unfinished=_unfinished(view))
 

@@ -1,8 +1,9 @@
-"""Tells people of the runs of a cluster, through the notifiers of `watch` in its pawl.yaml.
+"""Send notifications about a cluster's runs through the `watch` notifiers in its pawl.yaml.
 
-Who drives a run tells of it. `pawl serve` tells of what nobody drives: a plan that waits for its
-approval, a run whose process has died, perhaps before it could tell. What was told stands in the
-journal, so that neither repeats the other, nor itself after a kill.
+The process that executes a run sends that run's notifications. `pawl serve` sends those for which
+no process exists: a plan that is waiting for approval, or a run whose process has died. Delivered
+notifications are recorded in the journal, so that they are not repeated by the other sender or
+after a restart.
 """
 
 from __future__ import annotations
@@ -27,46 +28,56 @@ from pawl.rules.run_view import ENDED
 from pawl.rules.standing import Standing, over, standing
 
 EVERY = 15.0
-"""Seconds between two looks at whether a run waits for somebody."""
+"""Seconds between checks of whether a run is waiting for an operator."""
 AGAIN = (5.0, 30.0)
-"""Seconds after which the end of a run is told again that could not be delivered: many may end at
-once, and a chat takes one message a second."""
+"""Seconds to wait before each retry of an undelivered end-of-run notification. Many runs can end at
+once, and chat services accept only one message per second."""
 
 
 async def tell(session: Session, told: Told, stands: Standing, url: str) -> bool:
-    """Deliver what has not been told yet of how a cluster stands, and return whether all was told.
-    `url`: the page's, else that of `page.url`. What cannot be delivered is said on standard error,
-    and tried again next time."""
+    """Send the notifications about a cluster's status that have not been delivered yet.
+
+    Delivery failures are logged to standard error and retried on the next call.
+
+    Args:
+        session: The cluster.
+        told: The journal summary, which lists the delivered notifications.
+        stands: The cluster's current status.
+        url: The URL of the web UI, or "" to use the `page.url` setting.
+
+    Returns:
+        Whether all notifications have been delivered.
+    """
     config = session.config
-    found = news(stands, told.view)
-    if found is None or not config.watch.runs:
+    update = news(stands, told.view)
+    if update is None or not config.watch.runs:
         return True
-    given = {"--config": str(session.path)}
-    found = replace(found, command=completed(found.command, given))
-    stands = replace(stands, why=completed(stands.why, given))
+    options = {"--config": str(session.path)}
+    update = replace(update, command=completed(update.command, options))
+    stands = replace(stands, why=completed(stands.why, options))
     notifications = [
-        notification(config.cluster, found, stands, reader, url or config.page.url)
+        notification(config.cluster, update, stands, reader, url or config.page.url)
         for reader in config.watch.runs
     ]
     delivered = True
-    if due := [each for each in notifications if each.id not in told.notifications]:
-        from pawl.compat.adapters.notify import notifiers  # of which most runs need nothing
+    if due := [pending for pending in notifications if pending.id not in told.notifications]:
+        from pawl.compat.adapters.notify import notifiers  # Most runs never need this import.
 
         if stands.kind == "done" and told.plan(stands.plan).goes_back:
-            due = [replace(each, what="was taken back") for each in due]
-        ways = notifiers(config.watch.notifiers, agent=f"pawl/{__version__}")
-        for each in due:
-            with anyio.CancelScope(shield=True):  # what was accepted is written down as told
+            due = [replace(pending, what="was rolled back") for pending in due]
+        senders = notifiers(config.watch.notifiers, agent=f"pawl/{__version__}")
+        for pending in due:
+            with anyio.CancelScope(shield=True):  # A delivered notification must be recorded.
                 try:
-                    await ways[each.notifier].send(each)
+                    await senders[pending.notifier].send(pending)
                 except Undeliverable as error:
-                    why = f"{config.cluster} {each.what}: {error}"
-                    print(f"pawl: nobody was told that {why}", file=sys.stderr)
+                    why = f"{config.cluster} {pending.what}: {error}"
+                    print(f"pawl: notification failed: {why}", file=sys.stderr)
                     delivered = False
                     continue
-                told.notifications.add(each.id)
+                told.notifications.add(pending.id)
                 session.journal.append(
-                    Evidence(at=session.clock.now(), run=APPROVALS, name=TOLD, data=each.id)
+                    Evidence(at=session.clock.now(), run=APPROVALS, name=TOLD, data=pending.id)
                 )
     return delivered
 
@@ -75,25 +86,32 @@ async def tell(session: Session, told: Told, stands: Standing, url: str) -> bool
 async def telling(
     session: Session, plan: str = "", again: Sequence[float] = AGAIN
 ) -> AsyncIterator[None]:
-    """Tell of the run that this block drives, while it waits for somebody and when it ends; `plan`
-    is the digest of what it runs. No failure to do so disturbs the run."""
+    """Send notifications while the enclosed run waits for an operator, and when the run ends.
+
+    A notification failure never affects the run.
+
+    Args:
+        session: The cluster.
+        plan: The digest of the plan that is being run.
+        again: Seconds to wait before each retry of the final notification.
+    """
     if not session.config.watch.runs:
         yield
         return
-    told = Told(session.journal, plan)
+    journal_summary = Told(session.journal, plan)
 
-    async def look() -> bool:
+    async def try_notify() -> bool:
         try:
-            return await tell_of_it()
-        except Exception as error:  # whatever it is, the run goes on
-            print(f"pawl: nobody was told: {error}", file=sys.stderr)
+            return await notify()
+        except Exception as error:  # A notification error must not stop the run.
+            print(f"pawl: notification failed: {error}", file=sys.stderr)
             return True
 
-    async def tell_of_it() -> bool:
-        told.read()
-        found, view = told.to_do(), told.view
+    async def notify() -> bool:
+        journal_summary.read()
+        found, view = journal_summary.to_do(), journal_summary.view
         if view.outcome == "interrupted":
-            return True  # whoever did that knows
+            return True  # The operator who interrupted the run already knows.
         if found is not None:
             policy = session.config.policy
             stands = standing(*found, session.clock.now(), policy, alive=True)
@@ -101,21 +119,21 @@ async def telling(
             stands = over(view)
         else:
             return True
-        return await tell(session, told, stands, session.config.page.url)
+        return await tell(session, journal_summary, stands, session.config.page.url)
 
-    async def keep() -> None:
+    async def notify_periodically() -> None:
         while True:
             await anyio.sleep(EVERY)
-            await look()
+            await try_notify()
 
     try:
         async with anyio.create_task_group() as group:
-            group.start_soon(keep)
+            group.start_soon(notify_periodically)
             yield
             group.cancel_scope.cancel()
     except BaseExceptionGroup as errors:
         raise innermost(errors) from None
     for seconds in (*again, 0.0):
-        if await look():
+        if await try_notify():
             break
         await anyio.sleep(seconds)

@@ -1,7 +1,7 @@
-"""What the journal of one cluster tells a list of many, read on as it grows.
+"""An incrementally updated summary of one cluster's journal, for fleet overviews.
 
-A list shows one sentence of each, so no more is read than that takes: of a run that is over how it
-began and ended, of a plan nothing until it counts.
+An overview shows one status line per cluster, so the summary reads as little as possible: only the
+first and last events of a finished run, and a plan only when it is needed.
 """
 
 from __future__ import annotations
@@ -19,37 +19,46 @@ from pawl.rules.predict import wall_seconds
 from pawl.rules.run_view import ENDED, RunView
 
 TOLD = "told"
-"""Name of the evidence of a notification that was delivered; it holds the notification's id."""
+"""Name of the journal entry that records the ID of a delivered notification."""
 LAST = 20
-"""Events at the end of a run among which is how it ended: packs write after it."""
+"""Number of events to read from the end of a run to find its outcome. Verification packs write
+further events after the run ends."""
 
 
 class Told:
-    """`view` is of the newest run; when that is over, it knows none of its steps. `given` holds the
-    approvals that name a plan alone, and `makers` who made which plan."""
+    """The latest run, the plans and the approvals in a cluster's journal.
+
+    Attributes:
+        view: The state of the latest run. The state of a finished run does not include its steps.
+        given: The approvals that refer to a plan rather than to a run.
+        makers: The authors of each plan, by plan digest.
+    """
 
     def __init__(self, journal: Journal, plan: str = "") -> None:
-        """`plan`: the digest of the one that is to run next; by default the newest approved one,
-        else the newest."""
+        """Create an empty summary of the journal. Call `read` to load it.
+
+        `plan` is the digest of the plan to run next. It defaults to the newest approved plan, or to
+        the newest plan if none is approved.
+        """
         self._journal, self._named = journal, plan
         self.view = RunView()
         self.given = RunView()
         self.makers: defaultdict[str, set[str]] = defaultdict(set)
         self.notifications: set[str] = set()
-        """Ids of notifications about runs that were delivered."""
+        """IDs of the run notifications that have been delivered."""
         self._plans_made: tuple[str, ...] = ()
         self._marks = [0, 0]
         self._plans: dict[str, Plan] = {}
         self._seconds: dict[str, float] = {}
 
     def read(self) -> None:
-        """Take in what is new of approvals, the newest run and the plans."""
+        """Update the summary with new approvals, new plans and new events of the latest run."""
         journal = self._journal
-        given, self._marks[0] = journal.since(self._marks[0], APPROVALS)
-        for event in given:
+        approval_events, self._marks[0] = journal.since(self._marks[0], APPROVALS)
+        for event in approval_events:
             self.given = run_view.apply(self.given, event)
-            if made := signed(event):
-                self.makers[made.digest].add(made.by)
+            if authorship := signed(event):
+                self.makers[authorship.digest].add(authorship.by)
             if isinstance(event, Evidence) and event.name == TOLD:
                 self.notifications.add(event.data)
         run = next(iter(journal.runs()), "")
@@ -66,10 +75,12 @@ class Told:
             self.view = run_view.apply(self.view, event)
 
     def to_do(self, since: float = 0.0) -> tuple[Plan, RunView] | None:
-        """Return the plan that is to be run or is running, with the view of its run: that of the
-        newest run unless it is over, else one that was made afterwards. None where there is none.
+        """Return the plan that is running or will run next, with its run state, or None.
 
-        One that nobody has approved counts only if it was made after `since` (Unix time)."""
+        This is the plan of the latest run if that run is unfinished, and otherwise a plan that was
+        created later. An unapproved plan is ignored unless it was created after `since` (Unix
+        time).
+        """
         view = self.view
         if view.run and view.outcome not in ENDED:
             return self.plan(view.plan), run_view.with_approvals(view, self.given)
@@ -80,44 +91,52 @@ class Told:
                 plan = self.plan(digest)
             except JournalLost:
                 raise
-            except PawlError:  # it is of another pawl, and never runs: a newer one takes its place
+            except PawlError:  # A plan from another pawl version cannot run; try a newer one.
                 if digest == newer[0]:
                     raise
                 continue
-            made = plan.source.taken_at
-            counts = digest == approved or made > since
-            if self._named or (counts and made > (view.started_at or 0.0)):
+            created_at = plan.source.taken_at
+            is_eligible = digest == approved or created_at > since
+            if self._named or (is_eligible and created_at > (view.started_at or 0.0)):
                 return plan, self.given
         return None
 
     @property
     def newer(self) -> str:
-        """Return the plan that was made after the approved one, and takes its place once it is
-        approved itself; "" for none."""
-        found = self.to_do()
-        waits = found and not found[1].run and found[0].digest != self._plans_made[0]
-        return self._plans_made[0] if waits else ""
+        """Return the digest of a newer plan that will replace the approved plan once it is approved
+        too, or "" if there is none."""
+        pending = self.to_do()
+        has_newer = pending and not pending[1].run and pending[0].digest != self._plans_made[0]
+        return self._plans_made[0] if has_newer else ""
 
     def to_approve(self) -> tuple[Plan, RunView] | None:
-        """Return the newest plan that counts, or would once it is approved, as `to_do` does."""
+        """Return the newest plan that is pending or would be pending once approved, with its run
+        state."""
         newer = self.newer
         return (self.plan(newer), self.given) if newer else self.to_do()
 
     def seconds(self, plan: Plan) -> float:
-        """Return how long a run of this plan takes. A campaign asks again and again, and a schedule
-        of all steps takes longer than everything else that it asks."""
+        """Return the predicted duration of a plan in seconds.
+
+        The result is cached, because the scheduler needs it on every pass and it is the most
+        expensive input.
+        """
         if plan.digest not in self._seconds:
             self._seconds = {plan.digest: wall_seconds(plan.steps)}
         return self._seconds[plan.digest]
 
     def plan(self, digest: str) -> Plan:
-        """Return a plan of the journal. Keeps the last two: the newest, and that of the run.
-        Raises PawlError for one that is not there, or cannot be used."""
+        """Return a plan from the journal, caching the last two (the newest plan and the running
+        plan).
+
+        Raises:
+            PawlError: The plan does not exist or cannot be used.
+        """
         if digest not in self._plans:
-            over = digest == self.view.plan and self.view.outcome in ENDED
+            is_finished = digest == self.view.plan and self.view.outcome in ENDED
             try:
-                found = self._journal.plan(digest, past=over)
+                loaded = self._journal.plan(digest, past=is_finished)
             except KeyError:
-                raise PawlError(f"plan {digest[:12]} is not in its journal.") from None
-            self._plans = {digest: found, **dict(list(self._plans.items())[:1])}
+                raise PawlError(f"plan {digest[:12]} is not in the cluster's journal.") from None
+            self._plans = {digest: loaded, **dict(list(self._plans.items())[:1])}
         return self._plans[digest]

@@ -1,0 +1,18 @@
+// Shows a warning when the page no longer receives live updates.
+(() => {
+  const timeoutMs = 8000;
+  const notice = document.getElementById("old");
+  let timer;
+
+  function wait() {
+    timer ??= setTimeout(() => { notice.hidden = false; }, timeoutMs);
+  }
+
+  addEventListener("htmx:sse:before:connection", wait);
+  addEventListener("live", () => {
+    clearTimeout(timer);
+    timer = undefined;
+    notice.hidden = true;
+  });
+  wait();
+})();
