@@ -144,7 +144,7 @@ def test_a_plan_that_was_changed_is_not_handed_out_under_its_approved_digest(
         journal.plan(plan.digest)
     raw.execute("UPDATE plans SET body = ?", (encode(other).decode(),))
     raw.commit()
-    with pytest.raises(PawlError, match="another plan lies in its place"):
+    with pytest.raises(PawlError, match="the stored plan has a different digest"):
         journal.plan(plan.digest)
 
 
@@ -220,7 +220,7 @@ def test_history_cannot_be_rewritten(tmp_path: Path, statement: str) -> None:
 def test_a_damaged_file_is_a_sentence(tmp_path: Path) -> None:
     path = tmp_path / "journal.db"
     path.write_bytes(b"not a database at all, but long enough to be taken for one" * 40)
-    with pytest.raises(PawlError, match=r"is damaged. Move it away"):
+    with pytest.raises(PawlError, match=r"is corrupt. Move it away"):
         SqliteJournal(path)
 
 
@@ -249,7 +249,7 @@ def test_an_error_of_the_disk_is_a_sentence(tmp_path: Path) -> None:
     handler = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     try:
         resource.setrlimit(resource.RLIMIT_FSIZE, (size, before[1]))
-        with pytest.raises(PawlError, match=r"its disk has an error.*not harmed.*starts again"):
+        with pytest.raises(PawlError, match=r"its disk has an I/O error.*not affected.*restarts"):
             journal.append(StepDone(at=1.0, run="a", step="s"))
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)

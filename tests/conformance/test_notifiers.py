@@ -223,7 +223,7 @@ async def test_what_a_run_needs_is_told_once_whoever_tells(
     notifications = [body for _, _, body in posts.received]
     assert [body["what"] for body in notifications] == [
         "waits for the approval plan", "is paused", "is paused", "is paused", "is upgraded",
-        "was taken back",
+        "was rolled back",
     ]  # fmt: skip
     assert notifications[1]["id"] == notifications[2]["id"] != notifications[3]["id"]
     assert f"pawl approve --config {site.file} {digest[:12]}\n" in notifications[0]["text"]
@@ -274,7 +274,7 @@ async def test_a_run_goes_on_when_nobody_can_be_told(
     site.planned().approved().began(3).ended("paused", "The gates have failed.")
     async with open_session(site.file, offline=True) as session, telling(session):
         pass
-    assert "nobody was told: " in capsys.readouterr().err
+    assert "notification failed: " in capsys.readouterr().err
 
 
 # -- out of pawl.yaml ------------------------------------------------------------------------

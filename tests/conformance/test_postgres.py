@@ -238,7 +238,7 @@ def test_a_database_that_is_not_there_is_a_sentence() -> None:
     from pawl.adapters.store.postgres import database
 
     for _ in range(2):
-        with pytest.raises(PawlError, match=r"pawl@127.0.0.1 cannot be opened.*not harmed"):
+        with pytest.raises(PawlError, match=r"pawl@127.0.0.1 cannot be opened.*not affected"):
             database("postgresql://127.0.0.1:1/pawl").ask("SELECT 1")
 
 
@@ -269,7 +269,7 @@ def test_a_clock_that_is_off_is_told_and_deletes_nothing(
     anyio.run(prober.stop)
     assert database.clock_off() == ""
     monkeypatch.setattr(time, "time", lambda: now + 2 * KEPT)
-    assert re.search(r"clock is \+15552\d\d\d s off", database.clock_off())
+    assert re.search(r"clock differs by \+15552\d\d\d s", database.clock_off())
     anyio.run(prober.keep)
     assert [r.at for r in prober.records(now, now)] == [now]
 

@@ -167,7 +167,7 @@ def fail(kind: str, directory: Path) -> None:
     ("kind", "sentence"),
     [
         ("full", "cannot be written: the disk is full. Free some space and run again."),
-        ("read-only", "cannot be written: its disk has an error, or was made read-only because"),
+        ("read-only", "cannot be written: its disk has an I/O error, or was remounted read-only"),
     ],
     ids=["full", "read-only"],
 )
@@ -186,13 +186,13 @@ def test_the_disk_of_the_journal_is(
         run.go()
         assert run.finish() == 4, run.said()
         assert sentence in run.why(), run.why()
-        assert "The cluster is not harmed" in run.why()
+        assert "The cluster is not affected" in run.why()
         assert run.done("switch") == []
         assert f"etcd on {host} was left out of service by this run, and runs" in run.why()
         assert cluster.active(host, "etcd") == "active"
         again = PawlRun(pawl, "--no-probe")
         assert again.finish() == 4, again.said()
-        assert "The cluster is not harmed" in again.why() or "lock file" in again.why()
+        assert "The cluster is not affected" in again.why() or "lock file" in again.why()
         fix()
         run = going_on(pawl)
         until_swapped(run, host)
@@ -240,8 +240,8 @@ def test_the_journal_is_deleted(etcd_cluster: Cluster, tmp_path: Path) -> None:
         file.unlink()
     run.go()
     assert run.finish() == 4, run.said()
-    assert "was deleted or replaced while in use: start pawl again" in run.why()
-    assert "The cluster is not harmed" in run.why()
+    assert "was deleted or replaced while in use. Restart pawl" in run.why()
+    assert "The cluster is not affected" in run.why()
     assert cluster.active(host, "etcd") == "active"
     pawl.digest = ""
     assert "nothing to run: no run is unfinished and no new plan is approved" in pawl.run(ok=(4,))

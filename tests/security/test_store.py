@@ -72,5 +72,5 @@ def test_measurements_that_no_prober_has_written_stop_no_page(tmp_path: Path, pi
     database: Any = Holds(piece)
     prober = FleetProber(config(cluster()), tmp_path, database, "shop")
     assert not Noticed(prober).read()
-    with pytest.raises(PawlError, match="measured of shop is damaged"):
+    with pytest.raises(PawlError, match="measurements of shop are corrupt"):
         prober.read("probe-1", 0, 100)

@@ -791,7 +791,7 @@ def test_the_journal_fails_in_the_middle(how: str, tmp_path: Path) -> None:
                     journal._db.execute("PRAGMA query_only=1")
 
         cluster.world.on("after", "stop", "etcd-2/etcd", fails)
-        with pytest.raises(PawlError, match="The cluster is not harmed"):
+        with pytest.raises(PawlError, match="The cluster is not affected"):
             # A full disk is met by whichever write needs a new page.
             await drive(cluster, plan, session=session)
         assert cluster.world.violations == []

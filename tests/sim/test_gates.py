@@ -356,7 +356,7 @@ async def test_the_report_shows_what_the_gates_saw() -> None:
     assert made.gates.verdict == "fail"
     assert "| http-latency | shop/DaemonSet/web | fail |" in markdown.render(made)
     page = html.render(made)
-    assert "<h2>Gates: fail" in page
+    assert "<h2>Metric checks: fail" in page
     assert page.count("<polyline") >= 2
 
 

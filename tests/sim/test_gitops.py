@@ -85,18 +85,18 @@ async def landed(repo: Repo) -> tuple[SimSession, Git, Result]:
 @virtual
 async def test_a_pull_request_tells_its_plan(repo: Repo) -> None:
     session = repo.session("dev", SimCluster())
-    assert "a merge rolls nothing" in text(await propose(session, "dev"))
+    assert "merging does not start an upgrade" in text(await propose(session, "dev"))
     git, folder = Git(repo.at), repo.at / "dev"
     head = f"commit {git.head().id[:12]}"
     assert (origin(git, folder), origin(Git(repo.at.parent), folder)) == (head, "")
     repo.write(dev=NEW)
     assert origin(git, folder) == f"{head}, and files that are not committed"
     said = text(replace(await propose(session, "dev"), commit=head))
-    assert f"Read from {head}." in said
+    assert f"Planned from {head}." in said
     assert said.startswith("### dev: etcd 3.6.14\n")
     assert "etcd 3.5.33 -\\> 3.6.14" in said
     assert "swap/etcd-1` |" in said
-    assert "Points of no return, which the merge approves too:\n\n- " in said
+    assert "Merging also approves these points of no return:\n\n- " in said
     assert session.journal.plans() == (), "nobody is asked to approve what was not merged"
     repo.write(dev={"etcd": "3.9.1"})
     refused = await propose(session, "dev")
@@ -185,7 +185,7 @@ class Felt:
 async def test_a_missed_target_is_promoted_when_a_person_accepts_it_by_name(repo: Repo) -> None:
     session, git, _ = await landed(repo)
     session.prober = Felt()  # type: ignore[assignment]
-    slow = "API through the balancer, new connections: latency"
+    slow = "API through the load balancer, new connections: latency"
     to = repo.config("prod")
     with pytest.raises(
         Refused, match=f"was 1,900 ms.*target: p99 ≤ 1,000 ms.*--accept '{slow}=WHY'"
@@ -244,7 +244,7 @@ async def test_what_speaks_against_a_version_holds_it_after_another_run_too(repo
             return super().records(start, end) if end <= rolled else []
 
     session.prober = FeltThen(lost=1)  # type: ignore[assignment]
-    slow = {"API through the balancer, new connections: latency": "old disks"}
+    slow = {"API through the load balancer, new connections: latency": "old disks"}
     with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*Nobody can accept"):
         promote(session, git, "dev", repo.config("prod"), "prod", slow)
     session.prober = FeltThen()  # type: ignore[assignment]

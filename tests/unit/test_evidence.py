@@ -169,8 +169,8 @@ def test_a_lane_that_ended_early_is_no_proof() -> None:
                 ev.EtcdWrite(at=at, writer=0, seq=int(at), ms=2.0, revision=7, endpoint="e"),
             ]
     told = {f.name: f for f in _figures(records, 100.0, 300.0)}
-    assert told["API through the balancer, new connections: requests failed"].ok
-    kept = told["API through the balancer, kept connections: requests failed"]
+    assert told["API through the load balancer, new connections: requests failed"].ok
+    kept = told["API through the load balancer, reused connections: requests failed"]
     assert (kept.ok, kept.value) == (None, "0 of 51; 0 retried, but nothing was sent for 150 s")
     assert told["etcd writes failed by their deadline"].ok is None
 
@@ -183,7 +183,7 @@ def test_what_cannot_be_read_or_put_in_order_is_not_measured() -> None:
     late = ev.Tick(at=103.5, control_ms=1, loop_ms=1, cpu=0)
     back, *_ = _figures([*records, late], 100.0, 108.0)
     assert [f.ok for f in (whole, torn, back)] == [True, None, None]
-    assert "1 line of what the prober wrote cannot be read" in torn.said
+    assert "1 line of the prober's output cannot be read" in torn.said
     assert "4.5 s of 8 s were not measured" in back.said
     short = [*records, msgspec.structs.replace(late, at=107.98)]
     assert _figures(short, 100.0, 108.0)[0].value == "99 %", "it is not all of it"

@@ -77,20 +77,20 @@ def test_a_wave_opens_by_what_the_one_before_has_shown() -> None:
     def answer(now: float, **dev: object) -> Answer:
         return decide((DEV, PROD), [member("dev-1", **dev), member("prod-1")], now)["prod-1"]
 
-    assert "1 cluster of dev come before, dev-1 first" in answer(0.0, begun=0.0).why
+    assert "Waiting for 1 cluster of dev, dev-1 first" in answer(0.0, begun=0.0).why
     assert answer(30 * HOUR, begun=0.0, done=2 * HOUR) == Begin()
     soaks = answer(3 * HOUR, begun=0.0, done=2 * HOUR)
     assert isinstance(soaks, Wait)
-    assert (soaks.why, soaks.until) == ("dev is watched for 23 h more.", 26 * HOUR)
+    assert (soaks.why, soaks.until) == ("dev is soaking for another 23 h.", 26 * HOUR)
     told = answer(99 * HOUR, begun=0.0, done=HOUR, against="3 API requests failed")
-    assert told.why == "dev-1 of dev speaks against it: 3 API requests failed"
+    assert told.why == "dev-1 of dev blocks promotion: 3 API requests failed"
 
 
 def test_a_wave_without_clusters_opens_none() -> None:
     """What comes after it waits for the one before: no cluster of staging is named yet, say."""
     waves = (DEV, Wave(name="staging", clusters=("staging-*",)), PROD)
     found = decide(waves, [member("dev-1"), member("prod-1")], 0.0)
-    assert "1 cluster of dev come before" in why(found, "prod-1")
+    assert "Waiting for 1 cluster of dev" in why(found, "prod-1")
     assert isinstance(decide(waves, [member("prod-1")], 0.0)["prod-1"], Begin)
 
 
@@ -102,7 +102,7 @@ def test_a_failed_cluster_holds_its_wave_and_not_the_world() -> None:
         member("prod-1"),
     ]
     found = decide((DEV, PROD), known, 1.0)
-    assert why(found, "dev-2") == "dev-1 has stopped, and holds dev: The disk is full."
+    assert why(found, "dev-2") == "dev-1 has stopped and blocks dev: The disk is full."
     assert "dev-1 of dev has stopped" in why(found, "prod-1")
     assert isinstance(decide((DEV, alone), known, 1.0)["prod-1"], Begin)
     borne = decide((replace(DEV, failures=1), PROD), known, 1.0)
@@ -115,7 +115,7 @@ def test_a_wave_in_which_all_have_failed_opens_none_though_it_bears_them() -> No
     def answer(*dev: Member) -> Answer:
         return decide(waves, [*dev, member("prod-1")], 99 * HOUR)["prod-1"]
 
-    assert answer(failed) == Wait("No cluster of dev has landed; dev-1 has stopped: No disk.")
+    assert answer(failed) == Wait("No cluster of dev has completed the upgrade; dev-1 has stopped: No disk.")
     assert answer(failed, member("dev-2", begun=0.0, done=HOUR)) == Begin()
     assert answer(replace(failed, skipped="It is switched off.")) == Begin()
 
@@ -125,7 +125,7 @@ def test_a_full_wave_names_those_that_fill_it() -> None:
     for first in ({}, {"begun": 0.0}):
         known = [member("dev-1", **first), member("dev-2"), member("dev-3")]
         said = why(decide((DEV,), known, 1.0), "dev-3")
-        assert said == "At most 2 clusters of dev may be at work at once: now dev-1, dev-2."
+        assert said == "At most 2 clusters of dev may be upgraded at once; in progress: dev-1, dev-2."
 
 
 def test_who_teaches_the_most_goes_first_and_the_others_wait_for_it() -> None:
@@ -135,7 +135,7 @@ def test_who_teaches_the_most_goes_first_and_the_others_wait_for_it() -> None:
     assert teachers(uses, 0) == ()
     found = decide((DEV,), [member("dev-1"), member("dev-2", first=True)], 0.0)
     assert isinstance(found["dev-2"], Begin)
-    assert "dev-2 goes first" in why(found, "dev-1")
+    assert "dev-2 is a canary" in why(found, "dev-1")
 
 
 def test_who_went_first_in_an_earlier_campaign_has_not_taught_this_one() -> None:
@@ -144,7 +144,7 @@ def test_who_went_first_in_an_earlier_campaign_has_not_taught_this_one() -> None
     teacher = member("dev-1", first=True, missing="?", to={"etcd": "3.7.0"}, landed=old)
     for release, waits in (("3.7.0", True), ("3.6.14", False)):
         found = decide((DEV,), [teacher, member("dev-2", to={"etcd": release})], 9.0)["dev-2"]
-        assert ("dev-1 goes first" in found.why) == waits
+        assert ("dev-1 is a canary" in found.why) == waits
 
 
 def test_what_cannot_end_in_its_window_waits_for_one_in_which_it_can() -> None:
@@ -184,13 +184,13 @@ def test_another_goes_first_in_place_of_one_that_cannot(tmp_path: Path) -> None:
     for site in sites[1:]:
         site.approved()
     said = why(answers(), "prod-2")
-    assert said.startswith("prod-1 goes first")
+    assert said.startswith("prod-1 is a canary")
     assert f"pawl approve --config {sites[0].file} {sites[0].plan.digest[:12]}" in said
     sites[0].approved()
     sites[0].file.write_text(sites[0].file.read_text() + "\nhosst: []\n")
     found = answers()
     assert isinstance(found["prod-2"], Begin)
-    assert why(found, "prod-3").startswith("prod-2 goes first")
+    assert why(found, "prod-3").startswith("prod-2 is a canary")
 
 
 def test_a_run_that_waits_for_its_next_window_is_not_done_by_now(tmp_path: Path) -> None:
@@ -244,7 +244,7 @@ def test_a_cluster_that_may_be_resumed_keeps_its_place_under_the_cap(
         fleet = load_fleet(fleet_file(tmp_path, waves=waves, **more))
         return decide(fleet.waves, anyio.run(read, fleet), time.time())["dev-2"]
 
-    said = "dev-1 has stopped, and keeps its place" if keeps else Begin().why
+    said = "dev-1 has stopped, and counts until" if keeps else Begin().why
     assert said in answer().why
     assert answer(skip=[{"cluster": "dev-1", "reason": "given up"}]) == Begin()
 
@@ -266,7 +266,7 @@ def test_members_are_read_from_journals(tmp_path: Path, capsys: pytest.CaptureFi
         main(["fleet", "status", "-f", str(file)])
     said = capsys.readouterr().out
     assert ended.value.code == 0
-    assert "1 cluster of dev come before, dev-2 first." in said
+    assert "Waiting for 1 cluster of dev, dev-2 first." in said
     with pytest.raises(SystemExit):
         main(["fleet", "plan", "-f", str(file)])
     assert "about " in capsys.readouterr().out
@@ -285,7 +285,7 @@ def test_who_decides_beside_workers_is_refused(tmp_path: Path) -> None:
     shared = SimpleNamespace(config=SimpleNamespace(store="postgresql://db"))
     cluster: Any = SimpleNamespace(name="dev-1", path=tmp_path, session=shared)
     assert begin([cluster], {"dev-1": Begin()}, None) == ("dev-1",)
-    with pytest.raises(ConfigError, match="`pawl fleet work` begins the runs of dev-1"):
+    with pytest.raises(ConfigError, match="only `pawl fleet work` may start runs on dev-1"):
         begin([cluster], {"dev-1": Begin()}, Launcher())
 
 
@@ -415,7 +415,7 @@ def test_an_upgrade_that_was_taken_back_opens_no_wave(tmp_path: Path) -> None:
     dev.plan, dev.run = replace(dev.plan, steps=(landed,)).sealed(), "run-back"
     dev.has_run()
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
-    assert "dev-1 of dev has stopped: Its upgrade was taken back" in why(found, "prod-1")
+    assert "dev-1 of dev has stopped: The upgrade was rolled back" in why(found, "prod-1")
 
 
 def test_what_landed_in_an_earlier_campaign_opens_no_wave(tmp_path: Path) -> None:
@@ -425,7 +425,7 @@ def test_what_landed_in_an_earlier_campaign_opens_no_wave(tmp_path: Path) -> Non
     Site(tmp_path, "prod-1").planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
-    assert "dev-1 of dev has landed kubernetes 1.36.2" in why(found, "prod-1")
+    assert "dev-1 of dev runs kubernetes 1.36.2" in why(found, "prod-1")
 
 
 def test_a_release_goes_first_where_its_wave_is_first_though_each_product_has_its_plan(
@@ -439,7 +439,7 @@ def test_a_release_goes_first_where_its_wave_is_first_though_each_product_has_it
     prod.planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
-    assert "dev-1 of dev has landed etcd 3.5.33, and this plan leads to 3.6.14" in why(
+    assert "dev-1 of dev runs etcd 3.5.33, but this plan targets 3.6.14" in why(
         found, "prod-1"
     )
 
@@ -462,7 +462,7 @@ def test_a_plan_that_nobody_has_approved_takes_back_nothing_that_has_landed(tmp_
     assert entries["prod-1"] > entries["dev-1"], "as if it were approved at once"
     dev.approved()
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
-    assert "1 cluster of dev come before" in why(found, "prod-1")
+    assert "Waiting for 1 cluster of dev" in why(found, "prod-1")
 
 
 def test_a_fleet_begins_no_plan_that_nobody_has_approved(tmp_path: Path) -> None:
@@ -495,7 +495,7 @@ def test_what_speaks_against_a_release_does_so_after_another_run(tmp_path: Path)
     prod = Site(tmp_path, "prod-1").planned()
     fleet = load_fleet(fleet_file(tmp_path))
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
-    assert "dev-1 of dev speaks against it: 3 requests" in why(found, "prod-1")
+    assert "dev-1 of dev blocks promotion: 3 requests" in why(found, "prod-1")
     target = replace(prod.plan.target, etcd="")
     taken = replace(prod.plan.source, taken_at=time.time())
     prod.plan = replace(prod.plan, target=target, source=taken).sealed()
@@ -513,7 +513,7 @@ def test_a_wave_opens_when_the_checks_after_the_run_have_passed(tmp_path: Path) 
     def answer() -> Answer:
         return decide(fleet.waves, anyio.run(read, fleet), time.time())["prod-1"]
 
-    assert "1 cluster of dev come before" in answer().why, "its process lives"
+    assert "Waiting for 1 cluster of dev" in answer().why, "its process lives"
     FileLock(dev.state / "lock").path.unlink()
     assert isinstance(answer(), Begin)
     for verdict, opens in (("fail", False), ("error", False), ("pass", True)):
@@ -521,7 +521,7 @@ def test_a_wave_opens_when_the_checks_after_the_run_have_passed(tmp_path: Path) 
         data = msgspec.json.encode([outcome]).decode()
         dev.journal.append(Evidence(at=time.time(), run=dev.run, name="packs", data=data))
         assert isinstance(answer(), Begin) == opens
-        assert ("dev-1 of dev speaks against it: smoke ended with 1." in answer().why) != opens
+        assert ("dev-1 of dev blocks promotion: smoke ended with 1." in answer().why) != opens
 
 
 def test_what_speaks_against_a_run_is_accepted_for_a_reason(
@@ -601,8 +601,8 @@ def test_what_another_pawl_has_run_holds_nothing(tmp_path: Path) -> None:
     assert isinstance(anyio.run(go)["prod-1"], Begin)
     Site(tmp_path, "prod-2").of_another_pawl().planned().approved().began(3)
     found = anyio.run(go)
-    assert "prod-2 has stopped, and holds prod: plan " in why(found, "prod-1")
-    assert "runs with that pawl alone" in why(found, "prod-1")
+    assert "prod-2 has stopped and blocks prod: plan " in why(found, "prod-1")
+    assert "can only be run by the version of pawl" in why(found, "prod-1")
 
 
 def test_a_mistake_in_waves_is_told(tmp_path: Path) -> None:

@@ -111,13 +111,13 @@ def test_what_cannot_be_approved_is_said_with_its_remedy(
     assert approved(whole, whole.plan)
     assert not approved(back, back.plan)
     assert "dev-1" not in err
-    assert f"dev-2: It has no plan yet: pawl plan --config {tmp_path}/dev-2/pawl.yaml" in err
+    assert f"dev-2: No plan exists yet: pawl plan --config {tmp_path}/dev-2/pawl.yaml" in err
     assert "did you mean `hosts`?" in err
     assert f"by itself: pawl approve --config {back.file} {back.plan.digest[:12]}" in err
     assert "did you mean `prod`?" in shell.approve("prd")[2]
     code, _, err = shell.approve("dev", "etcd-last-membr", "--yes")
     assert code == exit_codes.ERROR
-    assert "asks for an approval 'etcd-last-membr': control-plane-finish, etcd-last" in err
+    assert "has an approval 'etcd-last-membr'; available: control-plane-finish, etcd-last" in err
 
 
 @pytest.mark.parametrize("lost", ["dev-2", "prod-1"])
@@ -130,11 +130,11 @@ def test_a_journal_that_cannot_be_read_leaves_out_its_cluster_alone(
     (damaged.state / "journal.db").write_bytes(b"no database" * 100)
     code, out, err = Shell(tmp_path, capsys).approve("dev", "--yes")
     assert (code, approved(site, site.plan)) == (exit_codes.DONE, True)
-    holds = "dev-2 has stopped, and holds dev: Its journal cannot be read."
+    holds = "dev-2 has stopped and blocks dev: The journal cannot be read."
     assert (holds in out) == (lost == "dev-2")
     [left_out] = err.splitlines()
     assert left_out.startswith(f"pawl: left out {lost}: the journal {damaged.state}")
-    assert left_out.endswith("until that is mended, or the cluster is in `skip`.")
+    assert left_out.endswith("until you fix this or add the cluster to `skip`.")
 
 
 def test_who_cannot_ask_the_database_does_not_say_that_there_is_no_plan(

@@ -50,7 +50,7 @@ def fleet_file(at: Path, *skipped: str) -> Path:
 @pytest.mark.parametrize(
     "old",
     [
-        {"missing": "It has no plan yet."},
+        {"missing": "No plan exists yet."},
         {"begun": 0.0, "failed": "The disk is full."},
         {"begun": 0.0, "done": 1.0, "against": "3 requests failed."},
         {"first": True},
@@ -125,7 +125,7 @@ def test_the_page_asks_nobody_to_approve_what_is_skipped(tmp_path: Path) -> None
 
     page = anyio.run(go)
     assert GONE in page
-    assert "Nothing needs you" in page
+    assert "No action needed" in page
 
 
 @pytest.mark.parametrize("lost", ["journal.db", "pawl.yaml", "one line"])

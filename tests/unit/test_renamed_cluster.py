@@ -36,7 +36,7 @@ def test_a_renamed_cluster_whose_run_has_failed_still_holds_its_wave(tmp_path: P
             assert "was dev-1 before, whose run run-dev-1 is not over; write dev-1" in stands.why
             answer = decide(fleet.waves, await members(fleet, clusters), time.time())["dev-2"]
             assert isinstance(answer, Wait)
-            assert "dev-1 has stopped, and holds dev" in answer.why
+            assert "dev-1 has stopped and blocks dev" in answer.why
 
     anyio.run(go)
 

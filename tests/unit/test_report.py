@@ -80,7 +80,7 @@ def test_without_a_prober_nothing_is_proved_and_nothing_is_zero() -> None:
     assert report.outcome == "done"
     assert report.verdict.good is None
     assert "No prober was running" in report.verdict.sentence
-    judged = [f for f in report.figures if f.name != "changes not given back"]
+    judged = [f for f in report.figures if f.name != "changes not reverted"]
     assert {f.value for f in judged} == {"not measured"}
 
 
@@ -152,8 +152,8 @@ def test_a_gate_that_failed_is_no_proof_that_users_noticed_nothing() -> None:
     kept = e.Evidence(at=114.0, run="run-1", name="gates", data=msgspec.json.encode(fail).decode())
     report = model.build(PLAN, [*run(), kept], _measured(before=5.0, during=5.0).measured)
     assert report.verdict.good is None
-    assert "A gate failed: http 5xx of shop/web is 5 %." in report.verdict.sentence
-    assert "noticed nothing" not in report.verdict.sentence
+    assert "A metric check failed: http 5xx of shop/web is 5 %." in report.verdict.sentence
+    assert "stayed within the targets" not in report.verdict.sentence
 
 
 def latency_ok(*slow: float, baseline_outlier: float = 20.0, requests: int = 2000) -> bool | None:
@@ -288,6 +288,6 @@ def test_times_are_told_with_their_zone_and_another_day_by_its_date() -> None:
     evening = 1798063080.0  # 2026-12-23 21:58 UTC
     moved = [msgspec.structs.replace(x, at=evening + i * 1800.0) for i, x in enumerate(seen)]
     text = markdown.render(model.build(PLAN, moved, None))
-    assert "from 2026-12-23 22:28 UTC on" in text
+    assert "started 2026-12-23 22:28 UTC" in text
     assert "| preflight | done | 22:28:00 |" in text
     assert "| swap | done | 12-24 " in text

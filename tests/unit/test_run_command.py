@@ -573,7 +573,7 @@ def test_a_run_at_work_is_told_from_one_whose_process_has_died(desk: Desk, busy:
     assert (code, f"(process {os.getpid()} on " in err) == (exit_codes.BUSY, True)
     where = SimpleNamespace(store="", state=str(desk.at / ".pawl" / "test"))
     cluster = SimpleNamespace(config=where, journal=desk.journal, lock=busy)
-    assert at_work(cluster).startswith("pawl is at work here (between two steps)")  # type: ignore[arg-type]
+    assert at_work(cluster).startswith("a pawl run is in progress (between two steps)")  # type: ignore[arg-type]
     desk.had("run-1", "waiting")
     assert at_work(cluster) == "", "it stops nothing until its next window"  # type: ignore[arg-type]
 

@@ -114,7 +114,7 @@ def test_what_users_felt_is_the_verdict_and_not_the_exit_code() -> None:
 
 def test_all_formats_tell_of_a_command_and_of_no_plan() -> None:
     made = report()
-    assert "Run `r`, by ada@host; 1 min 10 s from 1970-01-01 00:01 UTC on." in markdown.render(made)
+    assert "Run `r`, by ada@host; 1 min 10 s, started 1970-01-01 00:01 UTC." in markdown.render(made)
     assert "plan" not in html.render(made).partition("<body>")[2].partition("verdict")[0]
     assert msgspec.json.decode(msgspec.json.encode(made), type=Report) == made
 

@@ -66,7 +66,7 @@ def test_a_mistake_in_fleet_yaml_ends_no_run(tmp_path: Path) -> None:
         async with anyio.create_task_group() as group:
             await orders(stop, group.cancel_scope)
         file.write_text("clusters: none\n")
-        while not any("nothing new is taken up" in line for line in told):
+        while not any("cannot pick up new runs" in line for line in told):
             await anyio.sleep(0.01)
         ends.ask("SIGTERM was received.")
         while not stop.asked():

@@ -60,7 +60,7 @@ def test_who_may_not_even_look(client: str, headers: dict[str, str]) -> None:
 def test_a_header_that_came_twice_is_nobodys(header: bytes) -> None:
     """The proxy has added its own to what the browser wrote, which stands first."""
     sent = [(header, b"leads"), *((k.encode(), v.encode()) for k, v in signed().items())]
-    with pytest.raises(Forbidden, match="let the proxy replace it"):
+    with pytest.raises(Forbidden, match="Configure the proxy to replace it"):
         access.visitor("10.0.0.5", Headers(raw=[(k.lower(), v) for k, v in sent]), PAGE)
 
 
@@ -88,7 +88,7 @@ def test_loopback_is_not_exempt_when_there_is_a_proxy() -> None:
 @pytest.mark.parametrize("site", ["cross-site", "same-site", "none", None])
 def test_an_order_from_another_page_is_refused(site: str | None) -> None:
     check_origin({"sec-fetch-site": "same-origin"})
-    with pytest.raises(Forbidden, match="did not come from this page"):
+    with pytest.raises(Forbidden, match="did not come from the web UI"):
         check_origin({"sec-fetch-site": site} if site else {})
 
 
@@ -96,11 +96,11 @@ def test_an_order_from_another_page_is_refused(site: str | None) -> None:
     ("groups", "makers", "barred"),
     [
         ("leads", None, ""),
-        ("ops", None, "lea may not approve"),
+        ("ops", None, "lea does not have permission to approve"),
         ("leads", ["ana@laptop"], ""),
         ("leads", ["Lea@laptop", "ana"], "lea made this plan"),
-        ("leads", [], "Nobody knows who made this plan"),
-        ("leads", ["root@runner"], "Nobody knows who made this plan"),
+        ("leads", [], "The author of this plan is unknown"),
+        ("leads", ["root@runner"], "The author of this plan is unknown"),
     ],
 )
 def test_who_may_approve(groups: str, makers: list[str] | None, barred: str) -> None:
@@ -120,7 +120,7 @@ def test_a_name_that_is_not_ascii_is_the_same_person() -> None:
 
 def test_a_wave_narrows_who_approves() -> None:
     prod = Wave(name="prod", clusters=("*",), approve=("sre",))
-    for groups, barred in (("leads", "Plans of prod are approved by sre."), ("leads, sre", "")):
+    for groups, barred in (("leads", "Plans in prod must be approved by sre."), ("leads, sre", "")):
         who = visitor("10.0.0.5", signed(groups=groups), PAGE)
         assert rights(who, prod, None).barred == barred
     assert rights(visitor("10.0.0.5", signed(groups="sre, staff"), PAGE), prod, None).barred

@@ -57,7 +57,7 @@ def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
     try:
         answers(f"http://{url}/", server)
         who = {"X-Forwarded-User": "lea"}
-        while "is being read" in httpx2.get(f"http://{url}/", headers=who).text:
+        while "Loading the journal" in httpx2.get(f"http://{url}/", headers=who).text:
             time.sleep(0.1)
         with driver() as address:
             browser = Browser(address)

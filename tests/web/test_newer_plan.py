@@ -113,7 +113,7 @@ def test_a_newer_plan_is_shown_and_approved_on_the_page(tmp_path: Path) -> None:
             assert (await client.post("/cluster/dev-1/approve", data=form)).status_code == 403
         async with asked(tmp_path, launcher) as client:
             shown = (await client.get(place)).text
-            assert f"then takes the place of plan {site.plan.digest[:8]}" in shown
+            assert f"replaces the approved plan {site.plan.digest[:8]}" in shown
             assert (await client.post("/cluster/dev-1/approve", data=form)).status_code == 303
             now = (await client.get("/cluster/dev-1")).text
             assert f"pawl run --config {site.file} {other.digest[:12]}" in now
@@ -123,7 +123,7 @@ def test_a_newer_plan_is_shown_and_approved_on_the_page(tmp_path: Path) -> None:
 
 
 def test_no_newer_plan_is_offered_of_a_cluster_that_is_skipped(tmp_path: Path) -> None:
-    """ "It then takes the place of plan , which is approved", the page said."""
+    """ "It replaces the approved plan , which is approved", the page said."""
     other = newer(Site(tmp_path, "dev-1").planned().approved())
     file = fleet_yaml(tmp_path, ["dev"], trusted_proxies=["10.0.0.5"])
     file.write_text(file.read_text() + "skip: [{cluster: dev-1, reason: gone}]")
@@ -134,7 +134,7 @@ def test_no_newer_plan_is_offered_of_a_cluster_that_is_skipped(tmp_path: Path) -
         async with browser(board, Launched()) as client:
             assert "newer plan" not in (await client.get("/cluster/dev-1")).text
             shown = (await client.get(f"/cluster/dev-1/plan/{other.digest}")).text
-            assert "takes the place" not in shown
-            assert "not the present plan" in shown
+            assert "replaces the approved plan" not in shown
+            assert "not the cluster's current plan" in shown
 
     anyio.run(go)

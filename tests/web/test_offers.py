@@ -51,42 +51,42 @@ def situation(view: RunView, *, alive: bool = False, **more: object) -> Situatio
     ("of", "orders", "said"),
     [
         (situation(RunView()), [], ""),
-        (situation(APPROVED), ["run"], "The run begins at once, done by about 09:00 UTC."),
+        (situation(APPROVED), ["run"], "The run starts immediately, done by about 09:00 UTC."),
         (situation(APPROVED, when=LATER), ["run", "run-now"], "begins Sat 08:00 UTC, done by"),
         (situation(APPROVED, launched=True), [], ""),
-        (situation(APPROVED, campaign=Wait("dev comes before.")), ["run-now"], "It begins at once"),
-        (situation(APPROVED, workers=True), ["run-now"], "It begins at once"),
-        (situation(BEGUN, alive=True), ["pause", "abort"], f"{SECOND} is finished first"),
-        (situation(BEGUN), ["run", "abort"], "Nothing works on it yet."),
+        (situation(APPROVED, campaign=Wait("dev comes before.")), ["run-now"], "The run starts immediately"),
+        (situation(APPROVED, workers=True), ["run-now"], "The run starts immediately"),
+        (situation(BEGUN, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
+        (situation(BEGUN), ["run", "abort"], "No process is running yet."),
         (
             situation(replace(BEGUN, outcome="failed", outcome_why="The disk is full.")),
             ["resume", "abort"],
-            f"It goes on after 1 of {len(PLAN.steps)} steps, with {SECOND}",
+            f"resumes with {SECOND}, after 1 of {len(PLAN.steps)} steps",
         ),
         (
             situation(replace(BEGUN, outcome="interrupted", outcome_why="Ctrl-C."), workers=True),
             ["resume", "abort"],
-            "It goes on after 1",
+            "after 1 of",
         ),
         (
             situation(replace(BEGUN, paused="Lunch.", paused_by="ana"), alive=True),
             ["resume", "abort"],
-            "It goes on after 1",
+            "after 1 of",
         ),
         (
             situation(replace(BEGUN, outcome="waiting"), when=LATER),
             ["run-now", "abort"],  # a process waits already
-            "It begins at once",
+            "The run starts immediately",
         ),
         (
             situation(replace(BEGUN, paused="Lunch.", paused_by="ana"), when=LATER),
             ["resume", "abort"],  # an order to run now lifts no pause
-            "It goes on after 1",
+            "after 1 of",
         ),
         (
             situation(replace(BEGUN, aborted="No.", aborted_by="ana"), when=LATER),
             ["run", "abort"],  # no window holds an abort
-            "Nothing works on it yet.",
+            "No process is running yet.",
         ),
     ],
 )
@@ -101,13 +101,13 @@ def test_each_order_that_makes_sense_says_what_follows(
 @pytest.mark.parametrize(
     ("launched", "campaign", "starts", "said"),
     [
-        (True, None, False, "A process waits for it. The run begins at once"),
-        (False, None, False, "An approval alone starts nothing"),
-        (False, Wait("dev comes before."), True, "dev comes before. Then it begins by itself."),
-        (False, Wait("dev comes before."), False, "Then `pawl fleet run` begins it."),
-        (False, Begin(), True, "It begins by itself. The run begins at once"),
-        (False, MISSING, True, "It begins by itself. The run begins at once"),
-        (False, Begin(), False, "An approval alone starts nothing"),
+        (True, None, False, "A pawl process is waiting for this approval. The run starts immediately"),
+        (False, None, False, "Approving does not start the run"),
+        (False, Wait("dev comes before."), True, "dev comes before. After that, it starts automatically."),
+        (False, Wait("dev comes before."), False, "After that, `pawl fleet run` starts it."),
+        (False, Begin(), True, "The upgrade starts automatically. The run starts immediately"),
+        (False, MISSING, True, "The upgrade starts automatically. The run starts immediately"),
+        (False, Begin(), False, "Approving does not start the run"),
     ],
 )
 def test_an_approval_says_what_it_starts(
@@ -122,10 +122,10 @@ def test_who_approves_is_told_when_the_window_closes() -> None:
     fits = Forecast(begins=NOW, ends=NOW + HOUR, closes=NOW + 2 * HOUR)
     late = replace(fits, closes=NOW + HOUR / 2, again=NOW + 24 * HOUR, ends=NOW + 25 * HOUR)
     assert situation(BEGUN, alive=True, when=fits).times == (
-        "goes on at once, done by about 09:00 UTC; it must stop by 10:00 UTC"
+        "resumes immediately, done by about 09:00 UTC; it must stop by 10:00 UTC"
     )
     assert situation(BEGUN, alive=True, when=late).times == (
-        "goes on at once, must stop by 08:30 UTC, and goes on Sat 08:00 UTC, "
+        "resumes immediately, must stop by 08:30 UTC, and resumes Sat 08:00 UTC, "
         "done by about Sat 09:00 UTC"
     )
 
@@ -146,7 +146,7 @@ def test_a_plan_whose_turn_has_not_come_tells_when_it_does(tmp_path: Path) -> No
             assert first
             begins = near(first.ends, time.time(), "UTC")
             assert f"</b> the run begins {begins}, done by about" in page
-            assert "if all before it goes as predicted" in page
+            assert "if the preceding upgrades finish as predicted" in page
 
     anyio.run(go)
 

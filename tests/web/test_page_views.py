@@ -108,14 +108,14 @@ def test_who_made_a_plan_does_not_approve_it(tmp_path: Path) -> None:
             assert answer.status_code == (403 if said else 303)
 
     two = {"two_people": True, "user_header": "X-Forwarded-User"}
-    anyio.run(partial(go, "Nobody knows who made this plan", **two))
+    anyio.run(partial(go, "The author of this plan is unknown", **two))
 
     async def sign_as(name: str) -> None:
         async with open_session(site.file, offline=True) as session:
             sign(session, site.plan, by=name)
 
     anyio.run(sign_as, "lea@laptop")
-    anyio.run(partial(go, "lea made this plan; somebody else approves it.", **two))
+    anyio.run(partial(go, "lea created this plan, so another user must approve it.", **two))
     anyio.run(partial(go, "", two_people=False))
 
 
@@ -146,10 +146,10 @@ def test_orders_go_through_the_journal_of_the_run(tmp_path: Path) -> None:
             assert not view_of(site.journal, site.run).paused
             assert (await client.post("/cluster/shop/pause", data=form)).status_code == 303
             old = await client.post("/cluster/shop/resume", data=form)
-            assert (old.status_code, "has resumed it since" in old.text) == (409, True)
+            assert (old.status_code, "has been resumed since" in old.text) == (409, True)
             assert view_of(site.journal, site.run).paused, "for another reason than that page shows"
             other = await client.post("/cluster/shop/abort", data=form | {"run": "run-before"})
-            assert (other.status_code, "another run since" in other.text) == (409, True)
+            assert (other.status_code, "run has changed since" in other.text) == (409, True)
             assert (await client.post("/cluster/shop/abort", data=form)).status_code == 303
             assert view_of(site.journal, site.run).aborted_by == "lea"
 
@@ -197,14 +197,14 @@ def test_a_run_that_ends_before_it_begins_is_told_with_its_words(tmp_path: Path)
             assert 0 < rests(site.state, site.plan.digest) - time.time() <= 60
         async with asked(tmp_path, launcher) as client:
             row = (await client.get("/?only=needs")).text
-            assert "ended before it began" in row
+            assert "exited before the run started" in row
             assert "api.kubeconfig: no file at" in row
-            assert "Start it" in (await client.get("/cluster/shop")).text
+            assert ">Start<" in (await client.get("/cluster/shop")).text
         newer = replace(site.plan.source, taken_at=time.time() + 1)
         site.plan = replace(site.plan, source=newer).sealed()
         site.planned().approved()
         async with asked(tmp_path, launcher) as client:
-            assert "ended before it began" not in (await client.get("/")).text
+            assert "exited before the run started" not in (await client.get("/")).text
 
     anyio.run(go)
 
@@ -215,9 +215,9 @@ def test_what_was_started_is_not_offered_again(tmp_path: Path) -> None:
 
     async def go() -> None:
         async with asked(tmp_path, Launched()) as client:
-            assert "Start it" in (await client.get("/cluster/shop")).text
+            assert ">Start<" in (await client.get("/cluster/shop")).text
             (site.state / NOTE).write_text(holder())
-            assert "Start it" not in (await client.get("/cluster/shop")).text
+            assert ">Start<" not in (await client.get("/cluster/shop")).text
 
     anyio.run(go)
 
@@ -274,9 +274,9 @@ def test_an_approval_counts_at_once_though_the_campaign_was_asked_before(tmp_pat
                 while not board.answers:
                     await anyio.sleep(0.01)
             form = {"plan": site.plan.digest, "name": "plan"}
-            assert "needs an approval" in (await client.get("/cluster/dev")).text
+            assert "needs approval" in (await client.get("/cluster/dev")).text
             assert (await client.post("/cluster/dev/approve", data=form)).status_code == 303
-            assert "needs an approval" not in (await client.get("/cluster/dev")).text
+            assert "needs approval" not in (await client.get("/cluster/dev")).text
             with anyio.fail_after(DECIDE_EVERY / 2):
                 while not launcher.runs:
                     await anyio.sleep(0.01)
@@ -357,7 +357,7 @@ def test_nothing_begins_before_its_turn_while_the_campaign_cannot_be_read(tmp_pa
         async with asked(tmp_path, launcher, ("dev", "prod")) as client:
             refused = await client.post("/cluster/prod/run", data={"plan": prod.plan.digest})
             assert (refused.status_code, launcher.runs) == (409, [])
-            assert "Nobody knows whether it is its turn" in refused.text
+            assert "No scheduling decision is available" in refused.text
             await client.post("/cluster/dev/run", data={"plan": dev.plan.digest, "run": dev.run})
             assert launcher.runs == [dev.run], "what has begun goes on"
 
@@ -376,7 +376,7 @@ def test_what_holds_the_next_wave_is_accepted_on_the_page(tmp_path: Path) -> Non
             with anyio.fail_after(60):
                 while board.clusters["dev"].standing.kind != "approval":
                     await anyio.sleep(0.01)
-            assert "dev of dev speaks against it: 3 requests" in (await client.get("/")).text
+            assert "dev of dev blocks promotion: 3 requests" in (await client.get("/")).text
             place = f"/cluster/dev/plan/{dev.plan.digest}"
             assert "It says nothing against the upgrade, because" in (await client.get(place)).text
             guest = {"X-Forwarded-Groups": "guests"}

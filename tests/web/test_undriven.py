@@ -62,7 +62,7 @@ def test_who_starts_it_again_is_told_when_it_is_done(tmp_path: Path) -> None:
     async def go() -> None:
         async with asked(tmp_path, Launched()) as client:
             page = (await client.get("/cluster/dev-1")).text
-            assert "Nothing works on it yet. The run goes on" in page
+            assert "No process is running yet. The run resumes" in page
             assert "Done by about" not in page
 
     anyio.run(go)
@@ -123,7 +123,7 @@ def test_what_may_work_and_is_not_taken_up_needs_somebody(tmp_path: Path) -> Non
         dev, prod = board.clusters.values()
         assert await kinds(now) == ["waiting", "waiting"]
         assert await kinds(now + TAKES_UP) == ["stopped", "waiting"], "it is not prod's turn"
-        assert "nobody has gone on with it" in dev.standing.why
+        assert "no process has picked it up" in dev.standing.why
         prod.let(begin=True)
         assert await kinds(now + TAKES_UP) == ["stopped", "waiting"]
         assert await kinds(now + 2 * TAKES_UP) == ["stopped", "stopped"]

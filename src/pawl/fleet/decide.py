@@ -3,7 +3,7 @@
 Like `pawl.rules.decide`, the scheduler is a pure function. It evaluates all clusters at once and
 guarantees the following:
 
-- The active runs in a wave never exceed its concurrency limit, whoever starts or resumes them.
+- The active runs in a wave never exceed its concurrency limit, including resumed runs.
 - A run starts only if it is predicted to fit into the cluster's maintenance windows.
 - A wave starts only after the previous wave has completed and soaked without promotion blockers.
 - A failed cluster blocks its own wave and the waves that follow it, but no others.
@@ -195,8 +195,8 @@ def _follows(member: Member, landed: Mapping[tuple[str, str], Member]) -> Wait |
         target = member.to.get(product, verified_version)
         if target != verified_version and Version.parse(verified_version) < Version.parse(target):
             return Wait(
-                f"{other.name} of {other.wave} runs {product} {verified_version}, but this plan targets "
-                f"{target}. Upgrade that cluster first."
+                f"{other.name} of {other.wave} runs {product} {verified_version}, but this plan "
+                f"targets {target}. Upgrade that cluster first."
             )
     return None
 

@@ -41,8 +41,9 @@ def _objects(state: ClusterState) -> dict[tuple[str, str], str]:
         cluster = f", cluster version {m.cluster_version}" if m.cluster_version else ""
         role = ", learner" if m.learner else ""
         member_id = f", id {m.member_id}" if m.member_id else ""
+        health = "" if m.healthy else ", not healthy"
         descriptions["etcd member", m.host or m.name] = (
-            f"{m.version or 'unknown'}{cluster}{member_id}{role}{'' if m.healthy else ', not healthy'}"
+            f"{m.version or 'unknown'}{cluster}{member_id}{role}{health}"
         )
     for a in state.api_servers:
         emulated = (

@@ -264,7 +264,10 @@ def plan(board: Board, seen: Watched, made: Plan, rights: Rights, *, launched: b
     return Page(
         title=f"Plan {made.digest[:8]} for {seen.name} - pawl",
         template="plan.html",
-        parts={"plan": render("plan_details.html", **values), "answer": render("approval.html", **values)},
+        parts={
+            "plan": render("plan_details.html", **values),
+            "answer": render("approval.html", **values),
+        },
     )
 
 

@@ -56,8 +56,8 @@ def opened(
     (stored_version,) = db.execute("PRAGMA user_version").fetchone()
     if stored_version > version:
         raise PawlError(
-            f"the {what} {path} was written by a newer version of pawl (format {stored_version}; this "
-            f"version reads format {version}). Use the newer version, or move the file away."
+            f"the {what} {path} was written by a newer version of pawl (format {stored_version}; "
+            f"this version reads format {version}). Use the newer version, or move the file away."
         )
     if stored_version < version:  # Opening an up-to-date database must not write to it.
         db.executescript(tables + "".join(_triggers(table, what) for table in kept))

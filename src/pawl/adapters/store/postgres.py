@@ -279,8 +279,8 @@ class Database:
         )
         if stored_format not in (None, FORMAT):
             raise PawlError(
-                f"the journal {self} was written by another version of pawl ({stored_format}; this version "
-                f"reads {FORMAT}). Use that version of pawl, or another database."
+                f"the journal {self} was written by another version of pawl ({stored_format}; "
+                f"this version reads {FORMAT}). Use that version of pawl, or another database."
             )
         if probes_table is None:  # Lock, because concurrent table creation would conflict.
             self._rows(db, f"SELECT pg_advisory_lock({key('tables')})")
@@ -340,8 +340,8 @@ class Database:
         if sent_at - CLOCK_OFF <= server_time <= received_at + CLOCK_OFF:
             return ""
         return (
-            f"the local clock differs by {received_at - server_time:+.0f} s from the clock of the journal "
-            f"database {self}. Set up time synchronization on both hosts"
+            f"the local clock differs by {received_at - server_time:+.0f} s from the clock of the "
+            f"journal database {self}. Set up time synchronization on both hosts"
         )
 
     def taken(self, what: str) -> bool:

@@ -251,5 +251,5 @@ def _upgrade(
     out = str(Path.cwd() / f"pawl-report-{name}")
     narrator.run("report", "--config", config, "--out", out, may_fail=True)
     sections = (Path(out) / "report.md").read_text().split("\n## ")
-    shown = ("Incidents", "Figures", "Predicted against actual")
+    shown = ("Incidents", "Indicators", "Predicted and actual durations")
     print("".join(f"\n## {section}" for section in sections if section.startswith(shown)))
