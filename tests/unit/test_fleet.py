@@ -115,7 +115,9 @@ def test_a_wave_in_which_all_have_failed_opens_none_though_it_bears_them() -> No
     def answer(*dev: Member) -> Answer:
         return decide(waves, [*dev, member("prod-1")], 99 * HOUR)["prod-1"]
 
-    assert answer(failed) == Wait("No cluster of dev has completed the upgrade; dev-1 has stopped: No disk.")
+    assert answer(failed) == Wait(
+        "No cluster of dev has completed the upgrade; dev-1 has stopped: No disk."
+    )
     assert answer(failed, member("dev-2", begun=0.0, done=HOUR)) == Begin()
     assert answer(replace(failed, skipped="It is switched off.")) == Begin()
 
@@ -125,7 +127,9 @@ def test_a_full_wave_names_those_that_fill_it() -> None:
     for first in ({}, {"begun": 0.0}):
         known = [member("dev-1", **first), member("dev-2"), member("dev-3")]
         said = why(decide((DEV,), known, 1.0), "dev-3")
-        assert said == "At most 2 clusters of dev may be upgraded at once; in progress: dev-1, dev-2."
+        assert (
+            said == "At most 2 clusters of dev may be upgraded at once; in progress: dev-1, dev-2."
+        )
 
 
 def test_who_teaches_the_most_goes_first_and_the_others_wait_for_it() -> None:
@@ -439,9 +443,7 @@ def test_a_release_goes_first_where_its_wave_is_first_though_each_product_has_it
     prod.planned().approved()
     fleet = load_fleet(fleet_file(tmp_path))
     found = decide(fleet.waves, anyio.run(read, fleet), time.time())
-    assert "dev-1 of dev runs etcd 3.5.33, but this plan targets 3.6.14" in why(
-        found, "prod-1"
-    )
+    assert "dev-1 of dev runs etcd 3.5.33, but this plan targets 3.6.14" in why(found, "prod-1")
 
 
 def test_a_plan_that_nobody_has_approved_takes_back_nothing_that_has_landed(tmp_path: Path) -> None:

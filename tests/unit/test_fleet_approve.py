@@ -113,7 +113,7 @@ def test_what_cannot_be_approved_is_said_with_its_remedy(
     assert "dev-1" not in err
     assert f"dev-2: No plan exists yet: pawl plan --config {tmp_path}/dev-2/pawl.yaml" in err
     assert "did you mean `hosts`?" in err
-    assert f"by itself: pawl approve --config {back.file} {back.plan.digest[:12]}" in err
+    assert f"separately: pawl approve --config {back.file} {back.plan.digest[:12]}" in err
     assert "did you mean `prod`?" in shell.approve("prd")[2]
     code, _, err = shell.approve("dev", "etcd-last-membr", "--yes")
     assert code == exit_codes.ERROR

@@ -67,7 +67,7 @@ def test_one_that_is_skipped_holds_neither_its_wave_nor_the_next(old: dict[str, 
 
 def test_one_that_is_at_work_counts_for_the_cap_though_it_is_skipped() -> None:
     known = (member("dev-old", begun=0.0, skipped=GONE), member("dev-1"))
-    assert "now dev-old" in decide((DEV,), known, 9.0)["dev-1"].why
+    assert "in progress: dev-old" in decide((DEV,), known, 9.0)["dev-1"].why
 
 
 def test_the_calendar_lists_it_and_goes_on_without_it() -> None:

@@ -75,9 +75,9 @@ def test_the_report_tells_what_the_command_did_to_nodes_and_versions() -> None:
     rows = {s.id: (s.start, s.end, s.state) for s in made.steps}
     assert rows == {
         "command": (100.0, 165.0, "done"),
-        "a closed": (110.0, 130.0, "done"),
-        "b closed": (140.0, 150.0, "done"),
-        "c closed": (160.0, 170.0, "running"),
+        "a cordoned": (110.0, 130.0, "done"),
+        "b cordoned": (140.0, 150.0, "done"),
+        "c cordoned": (160.0, 170.0, "running"),
     }
     kubelets = {
         t.host: [c.version for c in t.changes]
@@ -114,7 +114,9 @@ def test_what_users_felt_is_the_verdict_and_not_the_exit_code() -> None:
 
 def test_all_formats_tell_of_a_command_and_of_no_plan() -> None:
     made = report()
-    assert "Run `r`, by ada@host; 1 min 10 s, started 1970-01-01 00:01 UTC." in markdown.render(made)
+    assert "Run `r`, by ada@host; 1 min 10 s, started 1970-01-01 00:01 UTC." in markdown.render(
+        made
+    )
     assert "plan" not in html.render(made).partition("<body>")[2].partition("verdict")[0]
     assert msgspec.json.decode(msgspec.json.encode(made), type=Report) == made
 

@@ -98,7 +98,7 @@ def test_an_order_from_another_page_is_refused(site: str | None) -> None:
         ("leads", None, ""),
         ("ops", None, "lea does not have permission to approve"),
         ("leads", ["ana@laptop"], ""),
-        ("leads", ["Lea@laptop", "ana"], "lea made this plan"),
+        ("leads", ["Lea@laptop", "ana"], "lea created this plan"),
         ("leads", [], "The author of this plan is unknown"),
         ("leads", ["root@runner"], "The author of this plan is unknown"),
     ],

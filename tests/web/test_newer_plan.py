@@ -109,7 +109,7 @@ def test_a_newer_plan_is_shown_and_approved_on_the_page(tmp_path: Path) -> None:
         async with asked(tmp_path, launcher, page=page) as client:
             place = f"/cluster/dev-1/plan/{other.digest}"
             assert place in (await client.get("/cluster/dev-1")).text
-            assert "lea made this plan" in (await client.get(place)).text
+            assert "lea created this plan" in (await client.get(place)).text
             assert (await client.post("/cluster/dev-1/approve", data=form)).status_code == 403
         async with asked(tmp_path, launcher) as client:
             shown = (await client.get(place)).text

@@ -52,9 +52,13 @@ def situation(view: RunView, *, alive: bool = False, **more: object) -> Situatio
     [
         (situation(RunView()), [], ""),
         (situation(APPROVED), ["run"], "The run starts immediately, done by about 09:00 UTC."),
-        (situation(APPROVED, when=LATER), ["run", "run-now"], "begins Sat 08:00 UTC, done by"),
+        (situation(APPROVED, when=LATER), ["run", "run-now"], "starts Sat 08:00 UTC, done by"),
         (situation(APPROVED, launched=True), [], ""),
-        (situation(APPROVED, campaign=Wait("dev comes before.")), ["run-now"], "The run starts immediately"),
+        (
+            situation(APPROVED, campaign=Wait("dev comes before.")),
+            ["run-now"],
+            "The run starts immediately",
+        ),
         (situation(APPROVED, workers=True), ["run-now"], "The run starts immediately"),
         (situation(BEGUN, alive=True), ["pause", "abort"], f"pawl finishes {SECOND} first"),
         (situation(BEGUN), ["run", "abort"], "No process is running yet."),
@@ -101,9 +105,19 @@ def test_each_order_that_makes_sense_says_what_follows(
 @pytest.mark.parametrize(
     ("launched", "campaign", "starts", "said"),
     [
-        (True, None, False, "A pawl process is waiting for this approval. The run starts immediately"),
+        (
+            True,
+            None,
+            False,
+            "A pawl process is waiting for this approval. The run starts immediately",
+        ),
         (False, None, False, "Approving does not start the run"),
-        (False, Wait("dev comes before."), True, "dev comes before. After that, it starts automatically."),
+        (
+            False,
+            Wait("dev comes before."),
+            True,
+            "dev comes before. After that, it starts automatically.",
+        ),
         (False, Wait("dev comes before."), False, "After that, `pawl fleet run` starts it."),
         (False, Begin(), True, "The upgrade starts automatically. The run starts immediately"),
         (False, MISSING, True, "The upgrade starts automatically. The run starts immediately"),
@@ -145,7 +159,7 @@ def test_a_plan_whose_turn_has_not_come_tells_when_it_does(tmp_path: Path) -> No
             first = board.turn("dev-1")
             assert first
             begins = near(first.ends, time.time(), "UTC")
-            assert f"</b> the run begins {begins}, done by about" in page
+            assert f"</b> the run starts {begins}, done by about" in page
             assert "if the preceding upgrades finish as predicted" in page
 
     anyio.run(go)
@@ -161,8 +175,11 @@ def test_a_plan_tells_before_what_its_run_stops(tmp_path: Path) -> None:
             return (await client.get(f"/cluster/shop/plan/{site.plan.digest}")).text
 
     for steps, said in (
-        (PLAN.steps, "stops before etcd-last-member and control-plane-finish, and asks again"),
-        (tuple(own), "stops before control-plane-finish, and asks again"),
+        (
+            PLAN.steps,
+            "stops before etcd-last-member and control-plane-finish and waits for another approval",
+        ),
+        (tuple(own), "stops before control-plane-finish and waits for another approval"),
     ):
         site.plan = replace(site.plan, steps=steps).sealed()
         site.planned()

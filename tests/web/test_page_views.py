@@ -378,7 +378,7 @@ def test_what_holds_the_next_wave_is_accepted_on_the_page(tmp_path: Path) -> Non
                     await anyio.sleep(0.01)
             assert "dev of dev blocks promotion: 3 requests" in (await client.get("/")).text
             place = f"/cluster/dev/plan/{dev.plan.digest}"
-            assert "It says nothing against the upgrade, because" in (await client.get(place)).text
+            assert "Reason why this should not block the rollout" in (await client.get(place)).text
             guest = {"X-Forwarded-Groups": "guests"}
             accepts = f"pawl approve --config {dev.file} run-dev --why"
             assert accepts in (await client.get(place, headers=guest)).text

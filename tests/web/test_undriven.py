@@ -127,7 +127,7 @@ def test_what_may_work_and_is_not_taken_up_needs_somebody(tmp_path: Path) -> Non
         prod.let(begin=True)
         assert await kinds(now + TAKES_UP) == ["stopped", "waiting"]
         assert await kinds(now + 2 * TAKES_UP) == ["stopped", "stopped"]
-        assert "nobody has begun it" in prod.standing.why
+        assert "no process has picked it up" in prod.standing.why
         told = news(prod.standing, prod.view)
         assert told
         assert told.command == f"pawl run {prod.standing.plan[:12]}"
