@@ -33,7 +33,7 @@ def test_a_begun_downgrade_is_cancelled_by_pawl_rollback(etcd_cluster: Cluster) 
     cluster.etcdctl(host, "put", "written-in-between", "yes")
 
     said = pawl("rollback", "--yes", "--no-probe")
-    assert "the downgrade is cancelled." in said
+    assert "the downgrade is canceled." in said
     after = cluster.members()
     assert {m["version"] for m in after.values()} == {NEW}
     assert {m["downgrade_target"] for m in after.values()} == {""}

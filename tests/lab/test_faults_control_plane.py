@@ -86,7 +86,7 @@ def test_an_api_server_that_is_never_ready_goes_back(cluster: Cluster) -> None:
     other = cluster.since("cp-2", "kube-apiserver")
     why = pawl.run(ok=(4,))
     assert f"kube-apiserver {BROKEN} on cp-1 did not become healthy: " in why
-    assert "API server cp-1 does not answer yet (" in why
+    assert "API server cp-1 does not respond yet (" in why
     assert f"kube-apiserver {OLD} runs there again, healthy, on the same data" in why
     assert versions(cluster) == BEFORE
     assert cluster.since("cp-2", "kube-apiserver") == other

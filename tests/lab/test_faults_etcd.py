@@ -54,7 +54,7 @@ def test_a_second_member_dies_while_one_is_stopped(etcd_cluster: Cluster) -> Non
     try:
         assert run.finish() == 4, run.said()
         assert dead in run.why(), run.why()
-        assert ", then: pawl resume." in run.why()
+        assert "then run `pawl resume`." in run.why()
         versions = cluster.etcd_versions(down={dead})
         assert versions[host] == NEW, "the one that was stopped was finished, which saves quorum"
         assert cluster.etcdctl(host, "put", "quorum", "kept") == "OK"
@@ -160,7 +160,7 @@ def test_the_host_reboots_during_the_swap(etcd_cluster: Cluster) -> None:
             "3.6.16",
             "exec sleep infinity",
             25,
-            r"etcd member {host} does not answer yet \(.*\)\. This did not change for 25 s\.",
+            r"etcd member {host} does not respond yet \(.*\)\. This did not change for 25 s\.",
         ),
     ],
     ids=["crash-loops", "never-healthy"],

@@ -66,7 +66,7 @@ def test_a_whole_roll_by_replacement_in_which_disks_are_not_attached(etcd_cluste
     run.go()
     assert run.finish() == 4, run.said()
     assert f"etcd member {first} came back with an empty data disk" in run.why(), run.why()
-    assert "The other members serve. Attach the disk that it had" in run.why()
+    assert "The other members are serving. Attach the original disk" in run.why()
     assert cluster.since(first, "etcd") == "0", "found before etcd was ever started there"
     cluster.members(down={first})
     assert len(run.done("replace-machine")) == 1, "the old image was not tried on the same disk"
@@ -81,7 +81,7 @@ def test_a_whole_roll_by_replacement_in_which_disks_are_not_attached(etcd_cluste
     run.go()
     assert run.finish() == 4, run.said()
     assert f"etcd member {second} came back with a" in run.why(), run.why()
-    assert "data disk: etcd is stopped there" in run.why()
+    assert "data disk. pawl stopped it" in run.why()
     assert cluster.active(second, "etcd") in ("inactive", "failed"), "it may have panicked before"
     cluster.members(down={second})
     own_disk(cluster, second, aside)

@@ -120,7 +120,7 @@ async def test_one_that_somebody_took_further_never_goes_back() -> None:
     plan, cilium = planned(cluster, UP), cluster.world.add_ons[CILIUM.workload]
     cilium.images = at_release(cilium.images, "1.19.0")
     ended = await drive(cluster, plan)
-    assert "cilium runs 1.19.0, but the plan takes it from 1.17.9 to 1.18.3" in ended.why
+    assert "cilium runs 1.19.0, but the plan changes it from 1.17.9 to 1.18.3" in ended.why
     assert (ended.outcome, releases(cluster)["cilium"]) == ("failed", "1.19.0")
 
 
@@ -147,7 +147,7 @@ async def test_only_the_command_of_both_the_plan_and_pawl_yaml_is_run() -> None:
     other = replace(CILIUM, install=("./other", "{version}"))
     cluster.config = replace(cluster.config, add_ons=(other,))
     ended = await drive(cluster, plan)
-    assert "has no longer the command" in ended.why
+    assert "differs from the approved one" in ended.why
     assert releases(cluster)["cilium"] == OLD
 
 

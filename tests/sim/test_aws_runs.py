@@ -291,7 +291,8 @@ async def test_a_node_that_joined_meanwhile_is_told_to_be_old() -> None:
     *_, landed = (e for e in cluster.journal.events("run-1") if isinstance(e, StepDone))
     (made,) = (name for name in group.lifecycles if name.startswith("i-"))
     assert (
-        f"An older kubelet runs on {made}, which joined meanwhile: make a new plan." in landed.note
+        f"An older kubelet runs on {made}, which joined during the run. Create a new plan."
+        in landed.note
     )
 
 

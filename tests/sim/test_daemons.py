@@ -120,4 +120,4 @@ async def test_zero_asks_nobody_and_unread_facts_are_told() -> None:
     cluster.world.pods.unread = (Unread(source="DaemonSet", why="forbidden"),)
     ended = await drive(cluster, plan)
     assert ended.outcome == "done", ended.why
-    assert all("DaemonSets it needs is not known (DaemonSet)" in n for n in notes(cluster))
+    assert all("DaemonSets could not be determined (DaemonSet)" in n for n in notes(cluster))

@@ -85,7 +85,7 @@ async def test_the_new_binary_never_becomes_healthy() -> None:
     cluster.world.never_ready.add(("etcd", "3.6.14"))
     ended = await drive(cluster, planned(cluster, ETCD))
     assert ended.outcome == "failed"
-    assert "does not answer yet (connection refused). This did not change for 60 s." in ended.why
+    assert "does not respond yet (connection refused). This did not change for 60 s." in ended.why
     assert "runs there again" in ended.why
     assert versions(cluster)["etcd"] == {"3.5.33"}
     cluster.world.never_ready.clear()
@@ -214,8 +214,8 @@ async def test_a_new_machine_that_never_answers_is_not_taken_for_a_damaged_disk(
     session.machines.replace = dies  # type: ignore[method-assign, union-attr]
     ended = await drive(cluster, planned(cluster, ETCD_REPLACE), session=session)
     assert ended.outcome == "failed"
-    assert "etcd-2 does not answer over SSH" in ended.why
-    assert "The old image was not tried" in ended.why
+    assert "etcd-2 is unreachable over SSH" in ended.why
+    assert "pawl did not try the old image" in ended.why
     assert "damaged" not in ended.why
     assert cluster.world.violations == []
     cluster.world.boot("etcd-2")
@@ -307,7 +307,7 @@ async def test_data_that_was_made_anew_since_the_plan_is_not_taken_for_a_wrong_d
     source = replace(plan.source, disks={**plan.source.disks, "etcd-2": "data-before"})
     ended = await drive(cluster, replace(plan, source=source).sealed())
     assert ended.outcome == "failed"
-    assert "the data of etcd member etcd-2 was made anew since the plan" in ended.why
+    assert "the data of etcd member etcd-2 was recreated after planning" in ended.why
     assert not [c for c in cluster.world.changes if c.verb in ("stop", "replace-machine")]
 
 
@@ -503,8 +503,9 @@ async def test_the_load_balancer_cannot_be_reached() -> None:
     cluster.world.on("before", "drain", "cp-2", gone)
     ended = await drive(cluster, plan)
     assert ended.outcome in ("failed", "paused")
-    assert "the load balancer does not say whether cp-2 is out. This did not change for 60 s" in (
-        ended.why
+    assert (
+        "the load balancer does not report whether cp-2 is drained. This did not change for 60 s"
+        in (ended.why)
     ), "as long as policy.recovery_timeout says"
     assert not [c for c in cluster.world.changes if c.identity == ("stop", "cp-2/kube-apiserver")]
     assert cluster.world.violations == []
@@ -533,7 +534,7 @@ def test_a_balancer_that_is_restarted_knows_of_no_drain(restarts: int) -> None:
             assert ended.outcome == "done", ended.why
             return
         assert ended.outcome == "paused"
-        assert "sends traffic to cp-1 again, which pawl has drained twice" in ended.why
+        assert "sends traffic to cp-1 again, although pawl has drained it twice" in ended.why
         assert {b.admin for b in cluster.state().balancer} == {"ready"}
         await goes_on(cluster, CONTROL_PLANE)
 
@@ -990,7 +991,7 @@ async def test_a_regression_in_the_soak_stops_before_the_gate() -> None:
     cluster.world.later(120.0, lambda: restarts(cluster.world))
     ended = await drive(cluster, plan)
     assert ended.outcome == "failed"
-    assert "etcd on etcd-2 has crashed and was started again" in ended.why
+    assert "etcd on etcd-2 has crashed and restarted" in ended.why
     assert "pawl rollback" in ended.why
     told = report.build(plan, cluster.journal.events(RUN), None)
     assert any("The way back is open: etcd members go back to 3.5.33" in n for n in told.notes)

@@ -439,7 +439,7 @@ def test_a_kubelet_goes_on_while_others_install_packages(node: str) -> None:
         plan = planned(cluster, Target(kubernetes="1.37.0"))
         ended = await drive(cluster, plan)
         assert ended.outcome == "failed"
-        assert f"unattended-upgr installs packages on {node}." in ended.why
+        assert f"unattended-upgr is installing packages on {node}." in ended.why
         assert f"Nothing was stopped on {node}" in ended.why
         assert cluster.world.runs(node, "kubelet")
         assert not any(n.unschedulable for n in cluster.state().nodes)
@@ -464,7 +464,7 @@ async def test_a_control_plane_that_must_stay_takes_pods_again() -> None:
     plan = planned(cluster, Target(kubernetes="1.37.0"))
     ended = await drive(cluster, plan)
     assert (ended.outcome, cluster.world.violations) == ("failed", []), ended.why
-    assert "cp-3 must stay" in ended.why
+    assert "cp-3 must keep running" in ended.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
     cluster.world.boot("cp-2")
     resume(cluster)

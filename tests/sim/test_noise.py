@@ -237,7 +237,7 @@ async def test_what_has_not_landed_is_told() -> None:
 
     ended = await drive(cluster, plan, narrator=Begins("landed", sick))
     assert ended.outcome == "failed"
-    assert "not landed: " in ended.why
+    assert "these steps are incomplete: " in ended.why
     assert "/cp-2" in ended.why
     cluster.world.unready.clear()
     resume(cluster)

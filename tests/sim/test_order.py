@@ -353,5 +353,5 @@ async def test_a_machine_without_power_is_waited_for_as_long_as_the_policy_says(
     began = world.now
     ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
     assert ended.outcome == "failed"
-    assert "host etcd-3 does not answer over SSH. This did not change for 60 s." in ended.why
+    assert "host etcd-3 is unreachable over SSH. This did not change for 60 s." in ended.why
     assert world.now - began < 180.0

@@ -89,7 +89,7 @@ async def test_a_program_that_runs_and_is_another_stops_the_run() -> None:
         cluster.world.on("after", "start", "etcd-2/etcd", change)
     ended = await drive(cluster, planned(cluster, ETCD))
     assert ended.outcome == "failed"
-    assert "etcd on etcd-2 runs another program than the 3.6.14 of the plan" in ended.why
+    assert "etcd on etcd-2 runs a binary that differs from the 3.6.14 in the plan" in ended.why
 
 
 @virtual
@@ -236,7 +236,7 @@ async def test_a_plan_from_a_saved_state_cannot_be_run() -> None:
     cluster = SimCluster(policy=QUICK)
     ended = await drive(cluster, make_plan(cluster.state(), ETCD, cluster.config))
     assert ended.outcome == "failed"
-    assert "was made from a saved state" in ended.why
+    assert "was created from a saved state" in ended.why
     assert cluster.world.changes == []
 
 

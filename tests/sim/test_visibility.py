@@ -92,7 +92,7 @@ async def test_run_is_never_silent_for_more_than_15_seconds(output: str) -> None
     heartbeats = [
         line for line in (out.getvalue() + err.getvalue()).splitlines() if "still running" in line
     ]
-    assert any("does not answer yet (connection refused) (5" in line for line in heartbeats)
+    assert any("does not respond yet (connection refused) (5" in line for line in heartbeats)
     if output == "json":
         assert all(json.loads(line)["event"] for line in out.getvalue().splitlines())
 
@@ -135,7 +135,7 @@ async def test_journal_shows_the_current_wait_or_change() -> None:
     activities = [current_activity(fold(events[: i + 1]), e.at + 70) for i, e in enumerate(events)]
     text = "\n".join(filter(None, activities))
     assert "/etcd (1 min 10 s)" in text
-    assert "does not answer yet (connection refused) (1 min 10 s)" in text
+    assert "does not respond yet (connection refused) (1 min 10 s)" in text
     assert current_activity(view_of(cluster.journal, result.run), 0.0) is None
 
 

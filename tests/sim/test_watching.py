@@ -402,7 +402,7 @@ async def test_a_cordon_that_is_taken_off_is_put_back_once_and_then_asked_about(
     first_release(cluster, opened)
     ended = await drive(cluster, planned(cluster, nodes_only(cluster)))
     assert ended.outcome == "paused"
-    assert "Somebody has taken pawl's cordon off node worker-1 again" in ended.why
+    assert "pawl's cordon was removed from node worker-1 again" in ended.why
 
 
 @virtual

@@ -1,6 +1,7 @@
-"""One file for each subject, as in `pawl.model.actions`: find -> perform -> verify.
+"""The executors of the steps, with one module per subject as in `pawl.model.actions`.
 
-`perform` is the only door. The import of each module registers its executors.
+Each executor observes, acts and verifies, and can be run again after a crash at any point.
+`perform` is the only entry point. Importing a module registers its executors.
 """
 
 from __future__ import annotations

@@ -1,14 +1,12 @@
-"""One API server's binary or emulated version, without a request lost.
+"""Change the binary or emulated version of one API server without failing a request.
 
-    out of the balancer -> quiet -> stop -> switch, flags -> start -> ready, as planned -> back in
+The server is drained from the load balancer before it stops, and closes its remaining connections
+during its shutdown delay. It rejoins only after it reports ready, with the planned version and
+emulation, at its own address.
 
-It leaves the balancer before it stops, and enters only when it is ready at its own address with
-the version and the emulation that were planned. Stopping then is what the server does best: it
-ends its kept connections during its shutdown delay.
-
-The old binary is the way back as long as nothing newer was stored, which emulation sees to. After
-the finish of the two-step upgrade the way back of a server that does not come up is the emulated
-version again, on the same binary.
+The old binary remains a valid rollback as long as no data is stored in a newer format, which
+emulation ensures. If a server fails to start during finalization, the rollback re-enables emulation
+on the new binary.
 """
 
 from __future__ import annotations
@@ -18,6 +16,7 @@ from functools import partial
 
 from pawl.engine.context import Context, Interrupted, Late, Why
 from pawl.model.actions import FinishEmulation, SwapApiServer
+from pawl.model.actions.api_server import RollApiServer
 from pawl.model.errors import StepFailed, Temporary, Unreachable
 from pawl.model.facts import flags
 from pawl.model.facts.cluster import BalancerMember, ClusterState, Host
@@ -34,125 +33,99 @@ from pawl.steps.reachability import reachable
 
 COMPONENT = "kube-apiserver"
 SERVING: frozenset[Part] = frozenset({"api", "balancer"})
-"""What a look at whether API servers serve, and through the balancer, reads."""
+"""The parts of the cluster state that show whether the API servers are serving traffic."""
 
 
 @performs(SwapApiServer)
-async def swap_api_server(action: SwapApiServer, ctx: Context) -> str:
-    found = await reachable(ctx, action.host)
-    before = flags.emulated_minor(found.of(COMPONENT).flags)
-    still_old = found.of(COMPONENT).chosen == action.source
-    await _roll(
-        ctx,
-        host=action.host,
-        source=action.source,
-        target=action.target,
-        emulate=action.emulate,
-        emulated_before=before if still_old else "",
-    )
+async def upgrade_api_server(action: SwapApiServer, ctx: Context) -> str:
+    installed = (await reachable(ctx, action.host)).of(COMPONENT)
+    is_old = installed.chosen == action.source
+    await _restart(ctx, action, flags.emulated_minor(installed.flags) if is_old else "")
     emulates = f", emulates {action.emulate}" if action.emulate else ""
     return f"API server {action.host} runs {action.target}{emulates} and is ready."
 
 
 @performs(FinishEmulation)
-async def finish_emulation(action: FinishEmulation, ctx: Context) -> str:
-    found = await reachable(ctx, action.host)
-    await _roll(
-        ctx,
-        host=action.host,
-        source=action.target,
-        target=action.target,
-        emulate="",
-        emulated_before=emulated_before(ctx, found),
-    )
+async def finalize_api_server(action: FinishEmulation, ctx: Context) -> str:
+    host = await reachable(ctx, action.host)
+    await _restart(ctx, action, emulated_before(ctx, host))
     return f"API server {action.host} serves {action.target} without emulation."
 
 
-def emulated_before(ctx: Context, found: Host) -> str:
-    """Return the minor that the API server on a host emulates; when it has lost its flag already,
-    what the others do."""
-    if own := flags.emulated_minor(found.of(COMPONENT).flags):
-        return own
-    told = {flags.emulated_minor(h.of(COMPONENT).flags) for h in ctx.state.hosts} - {""}
-    return min(told, default="")
-
-
-def ready_as(host: str, version: str, emulate: str, state: ClusterState) -> str:
-    server = state.api_server(host)
-    if server is None or server.version is None:
-        return f"API server {host} does not answer yet{drift.because(COMPONENT, host, state)}."
-    if server.version != version:
-        return f"API server {host} answers as {server.version}, not {version}."
-    if not _emulates(server.emulation_version, version, emulate):
-        return (
-            f"API server {host} acts as {server.emulation_version}, not {_acts(version, emulate)}."
-        )
-    if not server.ready:
-        failing = some([c.name for c in server.checks if not c.ok], 1)
-        return f"API server {host} is not ready yet{f' ({failing})' if failing else ''}."
-    return ""
-
-
-def _acts(version: str, emulate: str) -> str:
-    return emulate or str(Minor.parse(version))
-
-
-def _emulates(reported: str | None, version: str, emulate: str) -> bool:
-    """Return whether the server reports the wanted emulated version.
-
-    Servers before 1.33 do not report it, so that their flags, which are compared too, decide.
-    """
-    return reported is None or Minor.parse(reported) == Minor.parse(_acts(version, emulate))
-
-
-def runs(host: str, version: str, emulate: str, state: ClusterState) -> bool | None:
-    server = state.api_server(host)
-    if server is None or server.version is None:
-        return None
-    return server.version == version and _emulates(server.emulation_version, version, emulate)
-
-
-async def _roll(
-    ctx: Context, *, host: str, source: str, target: str, emulate: str, emulated_before: str
-) -> None:
-    async def leave() -> None:
-        try:
-            await leave_balancer(ctx, host)
-        except Late:  # it was not stopped, so it may serve as before
-            with suppress(StepFailed, Unreachable):
-                await enter_balancer(ctx, host)
-            raise
-
+async def _restart(ctx: Context, action: RollApiServer, previous_emulation: str) -> None:
+    """Restart the API server with the action's version and emulation, or roll it back."""
+    host = action.host
+    server = component.Upgrade(
+        ctx,
+        action,
+        parts=SERVING,
+        timeout=ctx.timeouts.apiserver_ready,
+        flags=partial(flags.with_emulation, minor=action.emulate),
+        previous_flags=partial(flags.with_emulation, minor=previous_emulation),
+    )
     try:
-        await component.perform(
-            ctx,
-            component.Swap(
-                host=host,
-                component=COMPONENT,
-                source=source,
-                target=target,
-                flags=partial(flags.with_emulation, minor=emulate),
-                flags_before=partial(flags.with_emulation, minor=emulated_before),
-                runs=partial(runs, host, target, emulate),
-                healthy=partial(ready_as, host, target, emulate),
-                healthy_before=partial(ready_as, host, source or target, emulated_before),
-                parts=SERVING,
-                seconds=ctx.timeouts.apiserver_ready,
-                leave=leave,
-                must_run=partial(must_serve, host),
-            ),
-        )
+        while await server.needs_stop():
+            await server.prepare()
+            await _drain(ctx, host)
+            await server.stop(partial(must_serve, host))
+        await server.install()
+        try:
+            await server.start()
+            await server.wait_until(partial(ready_as, host, action.target, action.emulate))
+        except Late as cause:
+            async with server.rollback(cause) as version:
+                await server.restart_previous()
+                await server.wait_until(partial(ready_as, host, version, previous_emulation))
+        await server.verify_checksum()
     except component.WentBack:
         await enter_balancer(ctx, host)
         raise
     await enter_balancer(ctx, host)
 
 
-async def entry_of(balancer: Balancer, host: str, state: ClusterState) -> BalancerMember | None:
-    """Return the server's entry in the balancer, or None if it has none.
+async def _drain(ctx: Context, host: str) -> None:
+    """Drain the API server from the load balancer, and re-enable it if the drain times out."""
+    try:
+        await leave_balancer(ctx, host)
+    except Late:
+        with suppress(StepFailed, Unreachable):
+            await enter_balancer(ctx, host)
+        raise
 
-    If the facts hold none, the balancer itself is asked, so that one that does not answer raises
-    `Unreachable` and does not look empty.
+
+def emulated_before(ctx: Context, found: Host) -> str:
+    """Return the minor version that the host's API server emulated before this step.
+
+    If an earlier attempt has already removed its flag, the other API servers' value is used.
+    """
+    if own := flags.emulated_minor(found.of(COMPONENT).flags):
+        return own
+    others = {flags.emulated_minor(h.of(COMPONENT).flags) for h in ctx.state.hosts} - {""}
+    return min(others, default="")
+
+
+def ready_as(host: str, version: str, emulate: str, state: ClusterState) -> str:
+    """Return why the API server is not ready with this version and emulation, or ""."""
+    server = state.api_server(host)
+    if server is None or server.version is None:
+        return f"API server {host} does not respond yet{drift.because(COMPONENT, host, state)}."
+    if server.version != version:
+        return f"API server {host} reports version {server.version}, not {version}."
+    # Servers before 1.33 do not report their emulated version. Their flags were compared instead.
+    expected = Minor.parse(emulate or version)
+    if server.emulation_version and Minor.parse(server.emulation_version) != expected:
+        return f"API server {host} emulates {server.emulation_version}, not {expected}."
+    if not server.ready:
+        failing = some([c.name for c in server.checks if not c.ok], 1)
+        return f"API server {host} is not ready yet{f' ({failing})' if failing else ''}."
+    return ""
+
+
+async def entry_of(balancer: Balancer, host: str, state: ClusterState) -> BalancerMember | None:
+    """Return the server's entry in the load balancer, or None if it has none.
+
+    If the cluster state has no entry, the load balancer is queried directly, so that an unreachable
+    one raises `Unreachable` instead of appearing empty.
     """
     found = state.balancer_member(host)
     if found is not None:
@@ -161,27 +134,31 @@ async def entry_of(balancer: Balancer, host: str, state: ClusterState) -> Balanc
 
 
 def must_serve(host: str, state: ClusterState) -> str:
-    """Return why this API server must stay in service; "" if all others serve."""
-    out = [
+    """Return why this API server cannot be stopped, or "" if all the others are serving."""
+    unavailable = [
         a.host
         for a in state.api_servers
         if a.host != host and not (a.ready and state.in_balancer(a.host))
     ]
-    return f"API server {', '.join(out)} does not serve; {host} must stay." if out else ""
+    return (
+        f"API server {', '.join(unavailable)} is not serving, so {host} must keep running."
+        if unavailable
+        else ""
+    )
 
 
 async def leave_balancer(ctx: Context, host: str) -> None:
-    """Take the API server out of the balancer and wait until requests in flight have ended.
+    """Drain the API server from the load balancer, and wait for in-flight requests to finish.
 
-    The last server in service is never taken out. If this one is out already and another has failed
-    since, it goes back in until that one is repaired. The only one there is stays in until it
-    stops, since nobody could take its requests.
+    The last serving API server is never drained. If this one is already drained and another has
+    failed since, it is re-enabled until the other recovers. In a cluster with a single API server,
+    nothing is drained.
     """
     state = await ctx.look(parts=SERVING)
     if [a.host for a in state.api_servers] == [host]:
         return
-    mine, server = state.balancer_member(host), state.api_server(host)
-    if must_serve(host, state) and mine and mine.admin != "ready" and server and server.ready:
+    member, server = state.balancer_member(host), state.api_server(host)
+    if must_serve(host, state) and member and member.admin != "ready" and server and server.ready:
         await enter_balancer(ctx, host)
     state = await ctx.until(
         partial(must_serve, host), seconds=ctx.policy.recovery_timeout, safe=True, parts=SERVING
@@ -195,7 +172,7 @@ async def leave_balancer(ctx: Context, host: str) -> None:
     drained = entry.admin != "ready"
     seconds = min(ctx.timeouts.apiserver_ready, ctx.policy.recovery_timeout)
 
-    async def order() -> None:
+    async def check_and_drain() -> None:
         async with ctx.effect("drain-balancer", host) as epoch:
             since = await _balancer_uptime(ctx)
             if why := must_serve(host, await ctx.look(parts=SERVING)):
@@ -204,7 +181,7 @@ async def leave_balancer(ctx: Context, host: str) -> None:
 
     while True:
         if not drained:
-            await ctx.promptly(order)
+            await ctx.promptly(check_and_drain)
         try:
             await ctx.until(partial(_out, host), seconds=seconds, parts=SERVING)
             await _quiet(ctx, balancer, entry)
@@ -213,64 +190,64 @@ async def leave_balancer(ctx: Context, host: str) -> None:
             once(
                 ctx,
                 (host, "drain"),
-                f"The load balancer sends traffic to {host} again, which pawl has drained twice. "
-                "Find out who puts it back, then go on with: pawl resume.",
+                f"The load balancer sends traffic to {host} again, although pawl has drained it "
+                "twice. Find out what re-enables it, then run `pawl resume`.",
             )
             drained = False
 
 
 class PutBack(Exception):
-    """A server that was drained takes new connections again: a balancer that was restarted knows of
-    no drain."""
+    """A drained server receives new connections again, for example after a load balancer
+    restart."""
 
 
 def _out(host: str, state: ClusterState) -> str:
-    """Return why it is unknown whether the server is out; raise `PutBack` if it is in again."""
-    mine = state.balancer_member(host)
-    if mine is None:
-        return f"the load balancer does not say whether {host} is out."
-    if mine.admin == "ready":
+    """Return why the drain cannot be confirmed yet, or "". Raises `PutBack` if it was undone."""
+    member = state.balancer_member(host)
+    if member is None:
+        return f"the load balancer does not report whether {host} is drained."
+    if member.admin == "ready":
         raise PutBack
     return ""
 
 
 async def _balancer_uptime(ctx: Context) -> float | None:
-    """Return the uptime of the balancer's host, None if pawl cannot log in there."""
+    """Return the uptime of the load balancer's host, or None if pawl has no SSH access to it."""
     config = ctx.tools.config.load_balancer
     return await ctx.tools.hosts.uptime(config.host) if config and config.host else None
 
 
 async def _quiet(ctx: Context, balancer: Balancer, entry: BalancerMember) -> None:
-    """Wait until no new connection comes and requests in flight have had time to end.
+    """Wait until no new connections arrive and in-flight requests have had time to finish.
 
-    Kept connections carry new requests for as long as their clients like (kubelets, controllers,
-    HTTP/2), so a busy server never falls silent by itself. It ends them when it is stopped, after
-    its shutdown delay and with a GOAWAY; waiting longer only lengthens the time with one server
-    less.
+    Clients such as kubelets and controllers reuse their HTTP/2 connections indefinitely, so a busy
+    server never becomes idle. It closes those connections with a GOAWAY after its shutdown delay;
+    waiting for them would only prolong the reduced redundancy.
 
-    That the balancer says "drained" is no proof: some go on sending for minutes. So the connections
-    are counted. A run that is to stop meanwhile puts the server back first.
+    Some load balancers keep sending new connections for minutes after they report a server as
+    drained, so pawl counts the connections. If the run is stopped during this wait, the server is
+    re-enabled first.
     """
     host, times = entry.host, _times(ctx)
-    left = came = ctx.now()
-    known: int | None = None
+    drained_at = last_connection_at = ctx.now()
+    last_count: int | None = None
     while True:
         _out(host, await ctx.look(parts=SERVING))
-        given = await balancer.given(entry.name)
+        count = await balancer.given(entry.name)
         now = ctx.now()
-        if given is None or given != known:
-            known, came = given, now
-        passed = now - left
-        if passed >= times.leaves and now - came >= times.silent:
+        if count is None or count != last_count:
+            last_count, last_connection_at = count, now
+        elapsed = now - drained_at
+        if elapsed >= times.leaves and now - last_connection_at >= times.silent:
             return
-        if passed >= times.gives_up:
-            comes = "nobody can tell whether" if given is None else "still"
+        if elapsed >= times.gives_up:
+            verb = "may still be" if count is None else "are still"
             ctx.waiting(
-                f"{passed:.0f} s after {host} left the balancer {comes} new connections come. It "
-                "is stopped all the same, and ends them by its own graceful stop."
+                f"New connections {verb} arriving {elapsed:.0f} s after {host} was drained. "
+                "Stopping it anyway; its graceful shutdown will close them."
             )
             return
-        ctx.waiting(f"{host} stops when the load balancer sends it no more new connections.")
+        ctx.waiting(f"waiting for the load balancer to stop sending new connections to {host}.")
         try:
             ctx.safe_point()
         except Interrupted:
@@ -281,56 +258,58 @@ async def _quiet(ctx: Context, balancer: Balancer, entry: BalancerMember) -> Non
 
 
 def _times(ctx: Context) -> Times:
-    """How long the balancer takes."""
+    """Return the delays of the configured kind of load balancer."""
     config = ctx.tools.config.load_balancer
     return config.times if config else Times()
 
 
 async def start(ctx: Context, host: str) -> None:
-    """Start the API server unless it runs."""
+    """Start the API server if it is not running."""
     if not (await reachable(ctx, host)).of(COMPONENT).up:
         await component.start(ctx, host, COMPONENT)
 
 
 async def serve_again(ctx: Context, host: str) -> None:
-    """Start the API server unless it runs, and let it take requests once it is ready."""
+    """Start the API server if needed, and return it to the load balancer once it is ready."""
     await start(ctx, host)
     await enter_balancer(ctx, host)
 
 
 async def enter_balancer(ctx: Context, host: str) -> None:
-    """Put the API server back into the balancer once it is ready, and wait for its check. One that
-    asks /readyz by itself is given the time to notice."""
+    """Return the API server to the load balancer once it is ready, and wait until it is in use.
+
+    A load balancer that pawl does not control is given time to notice through its health check.
+    """
     state = await ctx.look(parts=SERVING)
     balancer, config = ctx.tools.balancer, ctx.tools.config.load_balancer
 
-    def ready(now: ClusterState) -> str:
-        server = now.api_server(host)
-        well = server is not None and server.ready
-        return "" if well else f"API server {host} is not ready, so it does not enter the balancer."
+    def ready(current: ClusterState) -> str:
+        server = current.api_server(host)
+        is_ready = server is not None and server.ready
+        return "" if is_ready else f"API server {host} is not ready to rejoin the load balancer."
 
     entry = await entry_of(balancer, host, state) if balancer else None
     if balancer and entry:
         await _join(ctx, balancer, entry, ready)
     if config and not config.driven:
         seconds = config.detection_time
-        most = ctx.timeouts.apiserver_ready + seconds
-        await ctx.until_stable(ready, apart=seconds, seconds=most, parts=SERVING)
+        timeout = ctx.timeouts.apiserver_ready + seconds
+        await ctx.until_stable(ready, apart=seconds, seconds=timeout, parts=SERVING)
 
 
 async def _join(ctx: Context, balancer: Balancer, entry: BalancerMember, ready: Why) -> None:
-    """Have the balancer use a server once that is ready, and wait until it does."""
+    """Enable a server in the load balancer once it is ready, and wait for its health check."""
     host = entry.host
     await ctx.until(ready, seconds=ctx.timeouts.apiserver_ready, parts=SERVING)
     if entry.admin != "ready":
         async with ctx.effect("enable-balancer", host) as epoch:
             await balancer.enable(entry.name, epoch)
 
-    def up(now: ClusterState) -> str:
-        mine = now.balancer_member(host)
-        if mine is None or mine.admin != "ready":
-            return f"{host} is not in the balancer yet."
-        return f"the balancer's own check does not see {host} yet." if mine.check != "up" else ""
+    def up(state: ClusterState) -> str:
+        member = state.balancer_member(host)
+        if member is None or member.admin != "ready":
+            return f"{host} is not in the load balancer yet."
+        return "" if member.check == "up" else f"the load balancer still reports {host} as down."
 
     times = _times(ctx)
     await ctx.until(

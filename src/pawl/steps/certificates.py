@@ -1,4 +1,4 @@
-"""Certificates of a control plane, renewed by the kubeadm that is installed there."""
+"""Renew a control plane node's certificates with the kubeadm that is installed on it."""
 
 from __future__ import annotations
 
@@ -12,10 +12,7 @@ from pawl.steps.executors import performs
 async def renew_certificates(action: RenewCertificates, ctx: Context) -> str:
     kubeadm = ctx.tools.kubeadm
     if kubeadm is None:
-        raise StepFailed(
-            "`layout.kind` is not kubeadm any more, so pawl does not know who renews certificates: "
-            "make a new plan."
-        )
+        raise StepFailed("`layout.kind` is no longer kubeadm. Create a new plan with `pawl plan`.")
     async with ctx.effect("renew-certificates", action.host) as epoch:
         await kubeadm.renew(action.host, epoch)
-    return f"the certificates of {action.host} are new; what restarts takes them up."
+    return f"renewed the certificates of {action.host}; each component loads them when it restarts."

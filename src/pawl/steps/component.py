@@ -1,33 +1,35 @@
-"""Changing the version or the flags of one component on a host: the part that all swaps share.
+"""The operations for changing the version or flags of one component on a host.
 
-    up, and as wanted      -> wait until healthy
-    up, otherwise          -> leave (gates, drains) and stop
-    down, another version  -> switch
-    down, flags differ     -> set flags
-    down, all as wanted    -> start, wait until healthy
+An executor calls the methods of `Upgrade` in order, and adds its own operations between them:
 
-Each turn looks first, so a crash between any two lines, a reboot or a person's hand is found as one
-of these states. Stop, switch and start are idempotent, so a command whose answer was lost is safe
-to be found done.
+    while await upgrade.needs_stop():
+        await upgrade.prepare()
+        await upgrade.stop()
+    await upgrade.install()
+    await upgrade.start()
+    await upgrade.wait_until(healthy)
 
-When the new binary does not become healthy, the old one is put back on the same data, if that exit
-is open. The step then fails, and says why the new binary failed and whether the old one runs again.
+Each method acts on the observed state of the host and skips work that is already done. The whole
+sequence can therefore be repeated after a crash, a reboot, a lost response or a manual change. If
+the new version does not become healthy, `Upgrade.rollback` restores the old one on the same data
+and fails the step.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from functools import partial
 
 from msgspec.structs import replace
 
 from pawl.engine.context import HOSTS, Context, Late, Why
+from pawl.model.actions.action import Swap
 from pawl.model.binaries import Place
 from pawl.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
 from pawl.model.events import Rollback
 from pawl.model.facts import flags
-from pawl.model.facts.cluster import ClusterState, Host
+from pawl.model.facts.cluster import ClusterState, Host, Installed
 from pawl.model.graceful_stop import GracefulStop
 from pawl.ports.hosts import Release
 from pawl.ports.observer import Part
@@ -36,75 +38,232 @@ from pawl.steps.reachability import reachable, silent
 from pawl.steps.startup_failure import CRASHES
 
 HOST_EVERY = 1.0
-"""Seconds between two readings of a host while a component starts there that tells its health
-itself. A reading takes about 0.1 s of the host's processors, which the start needs (measured)."""
-TURNS = 12
-"""More than the five states need; a state that keeps coming back is somebody else's doing."""
+"""The interval in seconds for polling a host while a component with its own health endpoint starts.
+Each poll uses about 0.1 s of the host's CPU time (measured), which slows down the start."""
+MAX_OBSERVATIONS = 12
+"""An upgrade needs four observations. Many more mean that another process undoes its changes."""
 KUBELET_POLLS = 6
-"""Polls, one second apart, in which a kubelet must be up after a rollback."""
-
-
-async def nothing() -> None:
-    """Do nothing; for swaps that need no action before the stop or after it."""
-
-
-def always(_: ClusterState) -> str:
-    """Return "": the way back is open in every state."""
-    return ""
-
+"""The number of polls, one second apart, in which a kubelet must be up after a rollback."""
 
 Flags = Callable[[tuple[str, ...]], tuple[str, ...]]
-"""Returns the flags that a start is to take, from those that are chosen now. Applied to its own
-answer it returns the same."""
+"""An idempotent function from a component's current flags to those for its next start."""
 
 
-def kept(in_use: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the flags as they are."""
-    return in_use
+class WentBack(StepFailed):
+    """The step failed, and the component is healthy again at its previous version."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class Swap:
-    """`flags` are changed while the component is down; `flags_before` the same for the way back.
-    `runs` says whether the live process is the wanted one, None when it cannot be asked. `healthy`
-    is the end state; `parts` is what those two and `closed` look at beside the host. `closed` says
-    why the old binary is no way back, "" while it is one. `leave` comes before the stop, `ended`
-    after it, `started` after each start, each again after a crash; `goes_back` before the old
-    binary is put back. `must_run` is asked right before the stop. `seconds` is the deadline for
-    healthy."""
+class Untouched(StepFailed):
+    """The step failed before it stopped anything, so a drained node can be uncordoned."""
 
-    host: str
-    component: str
-    source: str
-    target: str
-    runs: Callable[[ClusterState], bool | None]
-    healthy: Why
-    parts: frozenset[Part]
-    seconds: float
-    flags: Flags = kept
-    flags_before: Flags = kept
-    leave: Callable[[], Awaitable[None]] = nothing
-    ended: Callable[[], Awaitable[None]] = nothing
-    started: Callable[[], Awaitable[None]] = nothing
-    goes_back: Callable[[], Awaitable[None]] = nothing
-    closed: Why = always
-    must_run: Why | None = None
-    healthy_before: Why | None = None
-    """The end state of the way back; None: there is no way back."""
 
-    def place(self, version: str) -> Place:
-        return Place(host=self.host, component=self.component, version=version)
+def _unchanged(current: tuple[str, ...]) -> tuple[str, ...]:
+    return current
+
+
+class Upgrade:
+    """One attempt to change the component of `action`.
+
+    Args:
+        parts: The parts of the cluster state that the conditions read, other than the host.
+        timeout: The time in seconds for the component to become healthy.
+        flags: Computes the flags for the new version.
+        previous_flags: Computes the flags for a rollback.
+    """
+
+    def __init__(
+        self,
+        ctx: Context,
+        action: Swap,
+        *,
+        parts: frozenset[Part],
+        timeout: float,
+        flags: Flags = _unchanged,
+        previous_flags: Flags = _unchanged,
+    ) -> None:
+        self._ctx, self._action = ctx, action
+        self._parts, self._timeout = parts, timeout
+        self._flags, self._previous_flags = flags, previous_flags
+        self._name, self._host_name = action.component, action.on(ctx.state)
+        self._host = Host(name=self._host_name, address="")
+        self._observations = 0
+
+    @property
+    def installed(self) -> Installed:
+        """Return the component as it was last observed on the host."""
+        return self._host.of(self._name)
+
+    async def needs_stop(self) -> bool:
+        """Return whether the component is running with the wrong version, flags or binary."""
+        await self._observe()
+        if not self.installed.up:
+            return False
+        target = self._action.target
+        if not (self.installed.chosen == self.installed.version == target and self._has_flags()):
+            return True
+        state = await self._ctx.look(self._host_name, parts=self._parts)
+        return self._action.reports_other_version(state) or bool(
+            await programs.other(self._ctx, self._place(target))
+        )
+
+    async def prepare(self, *, can_roll_back: bool = True) -> None:
+        """Stage the new and the old binaries, and verify that the component can start again.
+
+        Raises:
+            Untouched: Stopping the component would leave it down.
+        """
+        ctx, action = self._ctx, self._action
+        try:
+            await staging.lay_again(ctx, self._place(action.target))
+            if can_roll_back and self._changes_binary():
+                await staging.lay_again(ctx, self._place(action.source))
+            await startup.require_restartable(ctx, self._host_name)
+            if ctx.tools.runtime.comes_as(self._name) == "packages":
+                await _nobody_installs(ctx, self._host_name)
+        except Temporary:
+            raise
+        except (ArtifactError, StepFailed) as error:
+            raise Untouched(str(error)) from error
+
+    async def stop(self, blocker: Why | None = None) -> None:
+        """Stop the component, unless `blocker` returns a reason immediately before the stop."""
+        version = self.installed.runs or self._action.source
+        await stop(self._ctx, self._host_name, self._name, version, blocker, self._parts)
+
+    async def install(self) -> None:
+        """Select the new version and write its flags, unless it is already running."""
+        ctx, target = self._ctx, self._action.target
+        while not self.installed.up:
+            is_selected = self.installed.chosen == target
+            if not (is_selected and await programs.lie_there(ctx, self._place(target))):
+                await switch(ctx, self._host_name, self._name, target)
+            elif not self._has_flags():
+                await set_flags(ctx, self._host, self._name, self._flags)
+            else:
+                return
+            if await self.needs_stop():
+                raise Temporary(f"{self._label} was started before it was configured.", delay=1.0)
+
+    async def start(self) -> None:
+        """Start the component if it is stopped. Raises `Late` if it does not start."""
+        if not self.installed.up:
+            await start(self._ctx, self._host_name, self._name)
+
+    async def wait_until(self, healthy: Why) -> None:
+        """Wait until `healthy` holds in three consecutive polls.
+
+        Raises:
+            Late: The timeout passed, or the component exited or is in a crash loop.
+        """
+        await self._ctx.until(
+            healthy,
+            self._host_name,
+            seconds=self._timeout,
+            times=3,
+            stop=fell(self._host, self._name),
+            parts=self._parts,
+            hosts_every=HOST_EVERY if self._parts else 0.0,
+        )
+
+    async def verify_checksum(self) -> None:
+        """Raise `StepFailed` unless the running binary is the approved one."""
+        await programs.require_approved(self._ctx, self._place(self._action.target))
+
+    @asynccontextmanager
+    async def rollback(self, cause: Late, blocker: Why | None = None) -> AsyncIterator[str]:
+        """Diagnose a failed start, and journal the rollback that the block performs.
+
+        Args:
+            cause: The error from `start` or `wait_until`.
+            blocker: Returns why the previous version can no longer run, or "".
+
+        Yields:
+            The version to roll back to.
+
+        Raises:
+            WentBack: The block succeeded. The step always fails after a rollback.
+            StepFailed: A rollback is not possible, or it failed too.
+        """
+        ctx, host, name = self._ctx, self._host_name, self._name
+        state = await ctx.look(host, parts=self._parts)
+        summary = f"{name} {self._action.target} on {host} did not become healthy: {cause}"
+        failure = await startup_failure.diagnose(ctx, host, name, summary, cause)
+        current = state.installed(host, name).flags
+        if not self._changes_binary() and flags.same(current, self._previous_flags(current)):
+            raise StepFailed(failure.message("There is no older binary to roll back to."))
+        if blocker and (reason := blocker(state)):
+            raise StepFailed(failure.message(f"A rollback is not possible: {reason}"))
+
+        version = self._previous_version
+        ctx.waiting(f"{failure.report}\nRolling back to {name} {version}.")
+        started = ctx.tools.clock.now()
+        record = Rollback(
+            step=ctx.step.id, host=host, component=name, version=version, started=started
+        )
+        try:
+            yield version
+            if name == "kubelet":
+                await _until_kubelet_stays_up(ctx, self._host, self._timeout)
+        except Temporary:
+            raise
+        except (StepFailed, Unreachable) as error:
+            ctx.evidence(Rollback.EVIDENCE, replace(record, error=str(error)))
+            detail = " in the same way." if str(error) == str(cause) else f": {error}"
+            outcome = f"The rollback to {version} failed{detail}"
+            raise StepFailed(failure.message(outcome)) from error
+        ctx.evidence(Rollback.EVIDENCE, record)
+        outcome = f"Rolled back: {name} {version} runs there again, healthy, on the same data."
+        raise WentBack(failure.message(outcome))
+
+    async def restart_previous(self) -> None:
+        """Stop the component, and start it with its previous version and flags."""
+        ctx, host, name = self._ctx, self._host_name, self._name
+        await stop(ctx, host, name, self._previous_version)
+        await switch(ctx, host, name, self._previous_version)
+        self._host = await reachable(ctx, host)
+        await set_flags(ctx, self._host, name, self._previous_flags)
+        await start(ctx, host, name)
+
+    async def _observe(self) -> None:
+        """Read the host, first waiting for any stop that is in progress."""
+        while self._observations < MAX_OBSERVATIONS:
+            self._observations += 1
+            self._host = await reachable(self._ctx, self._host_name)
+            if self.installed.state != "stopping":
+                return
+            await _wait_until_stopped(self._ctx, self._host_name, self._name)
+        raise StepFailed(
+            f"{self._label} keeps being changed outside pawl. Find out what changes it, then run "
+            "`pawl resume`."
+        )
+
+    @property
+    def _label(self) -> str:
+        return f"{self._name} on {self._host_name}"
+
+    @property
+    def _previous_version(self) -> str:
+        return self._action.source or self._action.target
+
+    def _changes_binary(self) -> bool:
+        return self._previous_version != self._action.target
+
+    def _has_flags(self) -> bool:
+        return flags.same(self.installed.flags, self._flags(self.installed.flags))
+
+    def _place(self, version: str) -> Place:
+        return Place(host=self._host_name, component=self._name, version=version)
 
 
 def fell(started: Host, component: str) -> Why:
-    """Return a test that says why the component will never become healthy; "" while it may.
+    """Return a check that detects that the component has exited or is in a crash loop.
 
-    It has ended, or it crashes in a loop. `started` is the host as it was before the start. After a
-    reboot that comparison is worthless, so the step is looked at again (`Temporary`).
+    `started` is the host as observed before the start. A reboot invalidates that comparison, so the
+    check then raises `Temporary` and the step is retried.
     """
     host = started.name
 
-    def stop(state: ClusterState) -> str:
+    def check(state: ClusterState) -> str:
         found = state.host(host)
         if found is None or not found.reachable:
             return ""
@@ -114,52 +273,27 @@ def fell(started: Host, component: str) -> Why:
         if it.restarts >= CRASHES:
             return f"{component} on {host} crashed {it.restarts} times after its start."
         if it.state in ("failed", "down", ""):
-            return f"{component} on {host} ended right after its start ({it.state or 'gone'})."
+            return f"{component} on {host} exited right after its start ({it.state or 'gone'})."
         return ""
 
-    return stop
+    return check
 
 
-async def perform(ctx: Context, swap: Swap) -> None:
-    """Bring the component to the target and wait until it is healthy; else go back and raise."""
-    host = await _bring(ctx, swap)
-    try:
-        await _until_healthy(ctx, swap, swap.healthy, host)
-    except Late as late:
-        await _go_back(ctx, swap, late)
-    if other := await programs.other(ctx, swap.place(swap.target)):
-        raise StepFailed(f"{other} Somebody changes files there: find out who, then: pawl resume.")
-
-
-async def _until_healthy(ctx: Context, swap: Swap, healthy: Why, host: Host) -> None:
-    """Wait until the component is healthy three times in a row; `host` is as before its start."""
-    await swap.started()
-    await ctx.until(
-        healthy,
-        swap.host,
-        seconds=swap.seconds,
-        times=3,
-        stop=fell(host, swap.component),
-        parts=swap.parts,
-        hosts_every=HOST_EVERY if swap.parts else 0.0,
-    )
-
-
-async def _until_kubelet_stays_up(ctx: Context, swap: Swap, host: Host) -> None:
-    """Wait until the kubelet of a rollback has stayed up; `host` is as before its start.
+async def _until_kubelet_stays_up(ctx: Context, host: Host, timeout: float) -> None:
+    """Wait until the kubelet has stayed up after a rollback. `host` is from before its start.
 
     The Node object cannot prove this. It keeps the old version and the Ready condition for about 50
     seconds after the last heartbeat, even if no kubelet has run since.
     """
 
-    def why(state: ClusterState) -> str:
-        up = state.installed(swap.host, "kubelet").state == "up"
-        return "" if up else f"kubelet on {swap.host} is not running yet."
+    def is_up(state: ClusterState) -> str:
+        up = state.installed(host.name, "kubelet").state == "up"
+        return "" if up else f"kubelet on {host.name} is not running yet."
 
     await ctx.until(
-        why,
-        swap.host,
-        seconds=swap.seconds,
+        is_up,
+        host.name,
+        seconds=timeout,
         times=KUBELET_POLLS,
         every=1.0,
         stop=fell(host, "kubelet"),
@@ -167,151 +301,36 @@ async def _until_kubelet_stays_up(ctx: Context, swap: Swap, host: Host) -> None:
     )
 
 
-async def _bring(ctx: Context, swap: Swap) -> Host:
-    """Bring the component to the wanted version and flags; return the host as it was then.
-
-    What fails before the component is stopped (a gate, a drain) fails the step as it is, because
-    there is nothing to go back from.
-    """
-    for _ in range(TURNS):
-        host = await reachable(ctx, swap.host)
-        it = host.of(swap.component)
-        chosen = it.chosen == swap.target
-        flagged = flags.same(it.flags, swap.flags(it.flags))
-        as_wanted = it.up and chosen and flagged and it.version == swap.target
-        if it.state == "stopping":
-            await _stopped(ctx, swap)
-        elif as_wanted and await _is(ctx, swap):
-            return host
-        elif it.up:
-            try:
-                await _prepared(ctx, swap)
-            except Temporary:
-                raise
-            except (ArtifactError, StepFailed) as error:
-                raise Untouched(str(error)) from error
-            await swap.leave()
-            runs = it.runs or swap.source
-            await stop(ctx, swap.host, swap.component, runs, swap.must_run, swap.parts)
-        elif not (chosen and await programs.lie_there(ctx, swap.place(swap.target))):
-            await swap.ended()
-            await switch(ctx, swap.host, swap.component, swap.target)
-        elif not flagged:
-            await set_flags(ctx, host, swap.component, swap.flags)
-        else:
-            try:
-                await start(ctx, swap.host, swap.component)
-            except Late as late:
-                await _go_back(ctx, swap, late)
-            return host
-    raise StepFailed(
-        f"{swap.component} on {swap.host} does not stay as it was put: somebody or something "
-        "else changes it. Find out who, then: pawl resume."
-    )
-
-
-async def _prepared(ctx: Context, swap: Swap) -> None:
-    """Return when nothing would keep the component down once it is stopped."""
-    await staging.lay_again(ctx, swap.place(swap.target))
-    if _has_way_back(ctx, swap):
-        await staging.lay_again(ctx, swap.place(swap.source))
-    await startup.require_restartable(ctx, swap.host)
-    if ctx.tools.runtime.comes_as(swap.component) == "packages":
-        await _nobody_installs(ctx, swap.host)
-
-
 async def _nobody_installs(ctx: Context, host: str) -> None:
-    """Wait until no other program installs packages there, as unattended-upgrades does for minutes:
-    the component would be down meanwhile."""
+    """Wait until no other process holds the package manager's lock.
 
-    async def why() -> str:
+    unattended-upgrades can hold it for minutes, during which a stopped component would stay down.
+    """
+
+    async def blocker() -> str:
         ctx.safe_point()
         other = await ctx.tools.hosts.installing(host)
-        return f"{other} installs packages on {host}." if other else ""
+        return f"{other} is installing packages on {host}." if other else ""
 
     seconds = ctx.policy.recovery_timeout
-    if reason := await ctx.asked(why, seconds, every=1.0):
+    if reason := await ctx.asked(blocker, seconds, every=1.0):
         raise StepFailed(
-            f"{reason} It has not ended within {seconds:.0f} s. Nothing was stopped on {host}. "
-            "Look what it waits for, then: pawl resume."
+            f"{reason} It did not finish within {seconds:.0f} s. Nothing was stopped on {host}. "
+            "Find out why it is stuck, then run `pawl resume`."
         )
 
 
-async def _stopped(ctx: Context, swap: Swap) -> None:
-    """Wait for the end of a stop that was ordered earlier, by us or by somebody else."""
+async def _wait_until_stopped(ctx: Context, host: str, component: str) -> None:
+    """Wait for a stop that is already in progress, whoever requested it."""
 
-    def why(state: ClusterState) -> str:
-        found = state.host(swap.host)
-        if found is None or not found.reachable:
-            return silent(swap.host, state)
-        stopping = found.of(swap.component).state == "stopping"
-        return f"{swap.component} on {swap.host} is stopping." if stopping else ""
+    def has_stopped(state: ClusterState) -> str:
+        stopping = state.installed(host, component).state == "stopping"
+        return silent(host, state) or (f"{component} on {host} is stopping." if stopping else "")
 
     try:
-        await ctx.until(why, swap.host, seconds=ctx.timeouts.stop, parts=HOSTS)
-    except Late as late:
-        raise Temporary(str(late), delay=5.0) from late
-
-
-async def _is(ctx: Context, swap: Swap) -> bool:
-    """Return whether the running process is the wanted one, by its answer and its bytes."""
-    state = await ctx.look(swap.host, parts=swap.parts)
-    return swap.runs(state) is not False and not await programs.other(ctx, swap.place(swap.target))
-
-
-def _has_way_back(ctx: Context, swap: Swap) -> bool:
-    """Return whether the old binary could run again if the new one failed."""
-    other = swap.healthy_before is not None and swap.source not in ("", swap.target)
-    return other and not swap.closed(ctx.state)
-
-
-async def _go_back(ctx: Context, swap: Swap, cause: Late) -> None:
-    """Report a failed start, roll back to the old binary on the same data, and fail the step."""
-    state = await ctx.look(swap.host, parts=swap.parts)
-    summary = f"{swap.component} {swap.target} on {swap.host} did not become healthy: {cause}"
-    failure = await startup_failure.diagnose(ctx, swap.host, swap.component, summary, cause)
-    it = state.installed(swap.host, swap.component)
-    same_binary = swap.healthy_before is None or swap.source in ("", swap.target)
-    if same_binary and flags.same(it.flags, swap.flags_before(it.flags)):
-        raise StepFailed(failure.message("There is no older binary to roll back to."))
-    if closed := swap.closed(state):
-        raise StepFailed(failure.message(f"A rollback is not possible: {closed}"))
-    back, version = swap.healthy_before or swap.healthy, swap.source or swap.target
-    ctx.waiting(f"{failure.report}\nRolling back to {swap.component} {version}.")
-    rollback = Rollback(
-        step=ctx.step.id,
-        host=swap.host,
-        component=swap.component,
-        version=version,
-        started=ctx.tools.clock.now(),
-    )
-    try:
-        await swap.goes_back()
-        await stop(ctx, swap.host, swap.component, version)
-        await switch(ctx, swap.host, swap.component, version)
-        host = await reachable(ctx, swap.host)
-        await set_flags(ctx, host, swap.component, swap.flags_before)
-        await start(ctx, swap.host, swap.component)
-        await _until_healthy(ctx, swap, back, host)
-        if swap.component == "kubelet":
-            await _until_kubelet_stays_up(ctx, swap, host)
-    except Temporary:
-        raise
-    except (StepFailed, Unreachable) as error:
-        ctx.evidence(Rollback.EVIDENCE, replace(rollback, error=str(error)))
-        reason = " in the same way." if str(error) == str(cause) else f": {error}"
-        raise StepFailed(failure.message(f"The rollback to {version} failed{reason}")) from error
-    ctx.evidence(Rollback.EVIDENCE, rollback)
-    outcome = f"{swap.component} {version} runs there again, healthy, on the same data."
-    raise WentBack(failure.message(f"Rolled back: {outcome}"))
-
-
-class WentBack(StepFailed):
-    """The step failed, but what it touched works again as before."""
-
-
-class Untouched(StepFailed):
-    """The step failed before it stopped anything: a node that was drained for it is given back."""
+        await ctx.until(has_stopped, host, seconds=ctx.timeouts.stop, parts=HOSTS)
+    except Late as timeout:
+        raise Temporary(str(timeout), delay=5.0) from timeout
 
 
 async def stop(
@@ -322,69 +341,76 @@ async def stop(
     must_run: Why | None = None,
     parts: frozenset[Part] = HOSTS,
 ) -> None:
-    """Stop it. `runs` is the version that whoever takes over from us is to start again, "" when it
-    is stopped for good. `must_run` says why it must not be stopped, and looks at `parts`: it is
-    asked once more right before, and the host refuses an order that comes long after that."""
-    back_to = release(ctx, host, component, runs) if runs else None
+    """Stop a component after a final safety check.
 
-    async def order() -> None:
+    Args:
+        runs: The version that another pawl process should restart if it takes over, or "" if the
+            component is stopped permanently.
+        must_run: Returns why the component must not be stopped. It is checked immediately before
+            the stop, and the host rejects the command if that check is too old.
+        parts: The parts of the cluster state that `must_run` reads.
+    """
+    restart_release = release(ctx, host, component, runs) if runs else None
+
+    async def check_and_stop() -> None:
         since = None
         async with ctx.effect("stop", f"{host}/{component}") as epoch:
             if must_run is not None:
                 since = await ctx.tools.hosts.uptime(host)
                 state = await ctx.look(parts=parts)
                 if why := must_run(state):
-                    raise Temporary(f"{why} So {component} on {host} is not stopped.", delay=1.0)
+                    raise Temporary(f"{why} {component} on {host} was not stopped.", delay=1.0)
                 if max(len(state.voters), len(state.api_servers)) == 1:
-                    since = None  # there are no others that may have failed since
+                    since = None  # No other member or server can have failed since the check.
             await ctx.tools.runtime.stop(
-                host, component, ctx.timeouts.stop, epoch, back_to=back_to, since=since
+                host, component, ctx.timeouts.stop, epoch, back_to=restart_release, since=since
             )
 
-    await ctx.promptly(order)
+    await ctx.promptly(check_and_stop)
 
 
 def release(ctx: Context, host: str, component: str, version: str) -> Release:
-    """Return a release as the plan has it on a host. Raises `StepFailed` where it has none."""
+    """Return a release with the plan's checksums. Raises `StepFailed` if the plan has none."""
     place = Place(host=host, component=component, version=version)
     return Release(component=component, version=version, files=programs.files_of(ctx, place))
 
 
 async def switch(ctx: Context, host: str, component: str, version: str) -> None:
-    """Choose a version for the next start, and put it on the host first if it is missing."""
+    """Select a version for the next start, staging it first if it is not on the host."""
     await staging.lay_again(ctx, Place(host=host, component=component, version=version))
-    wanted = release(ctx, host, component, version)
+    selected = release(ctx, host, component, version)
     async with ctx.effect("switch", f"{host}/{component} to {version}") as epoch:
-        await ctx.tools.runtime.switch(host, wanted, epoch)
+        await ctx.tools.runtime.switch(host, selected, epoch)
 
 
 async def set_flags(ctx: Context, host: Host, component: str, wanted: Flags) -> None:
-    """Write the flags that the next start takes; nothing where they are there."""
+    """Write the flags for the next start, unless they are already set."""
     in_use = host.of(component).flags
     after = wanted(in_use)
     if flags.same(in_use, after):
         return
-    what = f"{host.name}/{component} {flags.difference(in_use, after)}"
-    async with ctx.effect("set-flags", what) as epoch:
+    target = f"{host.name}/{component} {flags.difference(in_use, after)}"
+    async with ctx.effect("set-flags", target) as epoch:
         await ctx.tools.runtime.set_flags(host.name, component, after, epoch)
 
 
 async def _complete_manifest(ctx: Context, host: str, component: str, more: GracefulStop) -> None:
-    """Write what the plan adds to the manifest of a pod that is down, where it has none of it.
+    """Add the plan's graceful shutdown settings to the manifest of a stopped API server.
 
-    The old binary knows these flags too, so that they stay on the way back."""
-    it = (await reachable(ctx, host)).of(component)
-    wanted = flags.with_absent(it.flags, more.flags)
-    grace = more.grace if it.grace is None else 0
-    if not it.up and (wanted != it.flags or grace):
+    The old binary supports these flags too, so a rollback keeps them.
+    """
+    installed = (await reachable(ctx, host)).of(component)
+    new_flags = flags.with_absent(installed.flags, more.flags)
+    grace = more.grace if installed.grace is None else 0
+    if not installed.up and (new_flags != installed.flags or grace):
         async with ctx.effect("set-flags", f"{host}/{component} {more}") as epoch:
-            await ctx.tools.runtime.set_flags(host, component, wanted, epoch, grace)
+            await ctx.tools.runtime.set_flags(host, component, new_flags, epoch, grace)
 
 
 async def start(ctx: Context, host: str, component: str) -> None:
-    """Start; one that the host could not start is `Late`, so that the way back is taken."""
-    if component == "kube-apiserver" and (more := ctx.plan.graceful_stops.get(host)):
-        await _complete_manifest(ctx, host, component, more)
+    """Start a component. Raises `Late` if the start fails, so that the caller rolls back."""
+    if component == "kube-apiserver" and (settings := ctx.plan.graceful_stops.get(host)):
+        await _complete_manifest(ctx, host, component, settings)
     async with ctx.effect("start", f"{host}/{component}") as epoch:
         try:
             begin = partial(ctx.tools.runtime.start, host, component, epoch)

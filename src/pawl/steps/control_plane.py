@@ -1,4 +1,4 @@
-"""Control-plane machines: a new one in, verified, before an old one goes out."""
+"""Replace control plane machines. Each new machine is verified before an old one is removed."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from pawl.steps.reachability import reachable
 async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
     name = action.machine
     machines = provider(ctx)
-    known = next((m for m in await machines.list() if m.name == name), None)
-    if known is None or not known.running:
+    machine = next((m for m in await machines.list() if m.name == name), None)
+    if machine is None or not machine.running:
         emulate = (f"{EMULATED_VERSION}={action.emulate}",) if action.emulate else ()
         async with ctx.effect("add-machine", name, on_host=False) as epoch:
             image = Image(
@@ -35,7 +35,7 @@ async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
                 checksums=checksums_for(ctx.plan.binaries, name, action.target, CONTROL_PLANE),
                 replaces=action.predecessor_id(ctx.state),
             )
-            known = await machines.add(name, "control-plane", action.pool, image)
+            machine = await machines.add(name, "control-plane", action.pool, image)
     await claim(ctx, name)
     await ctx.until(
         partial(api_server.ready_as, name, action.target, action.emulate),
@@ -49,39 +49,36 @@ async def add_control_plane(action: AddControlPlane, ctx: Context) -> str:
     if balancer is not None:
         if ctx.state.balancer_member(name) is None:
             async with ctx.effect("add-to-balancer", name) as epoch:
-                await balancer.add(name, known.address, epoch)
+                await balancer.add(name, machine.address, epoch)
         await api_server.enter_balancer(ctx, name)
     return f"API server {name} runs {action.target} on a new machine and is ready."
 
 
 @performs(RetireControlPlane)
 async def retire_control_plane(action: RetireControlPlane, ctx: Context) -> str:
-    """Remove a control-plane machine without losing a request.
-
-    It leaves the balancer, is stopped gracefully, and is removed only then.
-    """
+    """Drain, gracefully stop and delete a control plane machine without failing a request."""
     host = action.host
     machines = provider(ctx)
-    known = any(m.name == host for m in await machines.list())
-    if known:
+    exists = any(m.name == host for m in await machines.list())
+    if exists:
         await _stop_all(ctx, host)
     balancer = ctx.tools.balancer
     entry = await api_server.entry_of(balancer, host, ctx.state) if balancer is not None else None
     if balancer is not None and entry is not None:
         async with ctx.effect("remove-from-balancer", host) as epoch:
             await balancer.remove(entry.name, epoch)
-    if known:
+    if exists:
         async with ctx.effect("remove-machine", host, on_host=False):
             await machines.remove(host)
 
-    def gone(state: ClusterState) -> str:
+    def is_gone(state: ClusterState) -> str:
         server = state.api_server(host)
-        return f"API server {host} still answers." if server and server.version else ""
+        return f"API server {host} still responds." if server and server.version else ""
 
-    await ctx.until(gone, seconds=ctx.timeouts.stop, safe=True)
+    await ctx.until(is_gone, seconds=ctx.timeouts.stop, safe=True)
     if ctx.state.balancer_member(host) is not None:
-        raise StepFailed(f"the balancer still names {host} after it was removed.")
-    return f"control-plane machine {host} is gone."
+        raise StepFailed(f"the load balancer still lists {host} after it was removed.")
+    return f"deleted the control plane machine {host}."
 
 
 async def _stop_all(ctx: Context, host: str) -> None:
@@ -99,4 +96,4 @@ async def _stop_all(ctx: Context, host: str) -> None:
     for name in CONTROLLERS:
         if found.of(name).up:
             await component.stop(ctx, host, name, found.of(name).runs)
-            await free_lease(ctx, name, host, [])
+            await free_lease(ctx, name, host)

@@ -1,26 +1,22 @@
-"""A control plane of kubeadm whose static pods change in the restart that a new kubelet costs them.
+"""Upgrade a kubeadm control plane node: its kubelet and all static pods in one restart.
 
-    drained -> kubeadm's part -> out of the balancer -> the kubelet's package
-    -> controllers, API server, etcd member end -> their manifests change, the kubelet restarts
-    -> each starts once -> healthy, back in
-
-The pods end under the old kubelet and start under the new one, each once. Killed anywhere, the next
-attempt finds which of them run and what their next start would run, and goes on from there. Where
-the new kubelet or a pod does not come up, the machine goes back as a whole: nothing on it is then
-newer than the API server beside it.
+The static pods stop under the old kubelet and start under the new one, so each restarts only once.
+After a crash, the next attempt observes which components are running and which versions are
+selected, and continues from there. If the new kubelet or any pod fails to start, the whole node is
+rolled back, so that no component is newer than the local API server.
 """
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import partial
 
 from pawl.engine.concurrent import gather
-from pawl.engine.context import Context, Interrupted
+from pawl.engine.context import Context, Late
 from pawl.model.actions import SwapControlPlaneNode
 from pawl.model.binaries import Place
-from pawl.model.errors import ArtifactError, StepFailed
 from pawl.model.facts import etcd_flags, flags
-from pawl.model.facts.cluster import ClusterState
+from pawl.model.facts.cluster import ClusterState, Host
 from pawl.model.plural import counted
 from pawl.steps import (
     api_server,
@@ -36,108 +32,121 @@ from pawl.steps.node_marks import NODES
 from pawl.steps.reachability import reachable
 
 
+@dataclass(frozen=True)
+class PodConfiguration:
+    """The versions and flags of the static pods, by component, for their next start."""
+
+    versions: dict[str, str]
+    flags: dict[str, component.Flags]
+
+
 @performs(SwapControlPlaneNode)
-async def swap_control_plane_node(action: SwapControlPlaneNode, ctx: Context) -> str:
-    host, name = action.host, action.node
-    found = await reachable(ctx, host)
-    emulated = api_server.emulated_before(ctx, found)
-    etcd, members = found.of("etcd"), ctx.state.members
-    etcd_target = next((c.target for c in action.changes if c.component == "etcd"), etcd.version)
-    untouched = all(found.of(c).up for c in ("kubelet", *action.restarts))
-    if untouched and found.of("kubelet").runs != action.target:
+async def upgrade_control_plane_node(action: SwapControlPlaneNode, ctx: Context) -> str:
+    """Drain, configure, leave the load balancer, stop, install, start, verify and rejoin."""
+    host, pods = action.host, action.restarts
+    before = await reachable(ctx, host)
+    new, old = _pod_configurations(ctx, action, before)
+    kubelet = component.Upgrade(
+        ctx, action, parts=NODES | kubelet_restart.PARTS, timeout=ctx.timeouts.node_ready
+    )
+
+    # kubeadm needs the API, so it runs before anything is stopped.
+    all_running = all(before.of(name).up for name in ("kubelet", *pods))
+    if all_running and before.of("kubelet").runs != action.target:
         await startup.require_restartable(ctx, host)
-        await nodes.empty(ctx, name, leaving=False, needed=True)
-        await nodes.configure(ctx, host, action)  # kubeadm asks the API, so before anything ends
+        await nodes.empty(ctx, action.node, leaving=False, needed=True)
+        await nodes.configure(ctx, host, action)
 
-    async def leave() -> None:
-        await _lay_images(ctx, action)
-        await kubelet_restart.leave(ctx, host, action)
-        if (await reachable(ctx, host)).of("kubelet").chosen != action.target:
-            # The kubelet that runs goes on until it is stopped: no pod is away while dpkg works.
-            await component.switch(ctx, host, "kubelet", action.target)
-        await kubelet_restart.end_pods(ctx, host, action.restarts)
-        wanted: dict[str, component.Flags] = {
+    async with nodes.return_to_service_on_failure(ctx, host, action, healthy_polls=1):
+        while await kubelet.needs_stop():
+            await kubelet.prepare()
+            await _stage_images(ctx, action)
+            await kubelet_restart.leave(ctx, host, action)
+            await _install_kubelet_package(ctx, action)
+            await kubelet_restart.end_pods(ctx, host, pods)
+            await _write_manifests(ctx, action, new)
+            await kubelet.stop()
+        await kubelet.install()
+        try:
+            await kubelet.start()
+            await kubelet_restart.start_pods(ctx, host, pods)
+            await kubelet.wait_until(partial(_unhealthy_reason, action, action.target))
+        except Late as cause:
+            async with kubelet.rollback(cause):
+                await _stage_images(ctx, action)
+                await kubelet_restart.end_pods(ctx, host, pods)
+                await _write_manifests(ctx, action, old)
+                await kubelet.restart_previous()
+                await kubelet_restart.start_pods(ctx, host, pods)
+                await kubelet.wait_until(partial(_unhealthy_reason, action, action.source))
+        await kubelet.verify_checksum()
+
+    await gather(partial(programs.require_approved, ctx), action.installs(ctx.state))
+    await kubelet_restart.settled(ctx, host, action, times=1)
+    await nodes.give_back(ctx, action.node)
+    moved = counted(ctx.pods_moved(), "pod", "were")
+    return f"control plane {action.node} and its kubelet run {action.target}; {moved} moved."
+
+
+def _pod_configurations(
+    ctx: Context, action: SwapControlPlaneNode, host: Host
+) -> tuple[PodConfiguration, PodConfiguration]:
+    """Return the configuration of the static pods for the upgrade, and for its rollback."""
+    etcd = host.of("etcd")
+    targets = {change.component: change.target for change in action.changes}
+    etcd_target = targets.get("etcd", etcd.version)
+    emulated = api_server.emulated_before(ctx, host)
+    new = PodConfiguration(
+        versions=targets,
+        flags={
             api_server.COMPONENT: partial(flags.with_emulation, minor=""),
-            "etcd": partial(etcd_flags.next_start, etcd_target, members, etcd=etcd),
-        }
-        await _choose(ctx, action, {c.component: c.target for c in action.changes}, wanted)
-
-    async def goes_back() -> None:
-        await _lay_images(ctx, action)
-        await kubelet_restart.end_pods(ctx, host, action.restarts)
-        wanted: dict[str, component.Flags] = {
+            "etcd": partial(etcd_flags.next_start, etcd_target, ctx.state.members, etcd=etcd),
+        },
+    )
+    old = PodConfiguration(
+        versions={change.component: change.source for change in action.changes},
+        flags={
             api_server.COMPONENT: partial(flags.with_emulation, minor=emulated),
             "etcd": partial(etcd_flags.as_before, etcd.version, etcd.flags),
-        }
-        await _choose(ctx, action, {c.component: c.source for c in action.changes}, wanted)
-
-    try:
-        await component.perform(
-            ctx,
-            component.Swap(
-                host=host,
-                component="kubelet",
-                source=action.source,
-                target=action.target,
-                runs=partial(nodes.kubelet_runs, name, action.target),
-                healthy=partial(_whole, action, action.target),
-                healthy_before=partial(_whole, action, action.source),
-                parts=NODES | kubelet_restart.PARTS,
-                seconds=ctx.timeouts.node_ready,
-                leave=leave,
-                started=partial(kubelet_restart.start_pods, ctx, host, action.restarts),
-                goes_back=goes_back,
-            ),
-        )
-    except component.WentBack:
-        await kubelet_restart.settled(ctx, host, action, times=1)
-        await nodes.give_back(ctx, name)
-        raise
-    except (StepFailed, ArtifactError, Interrupted) as error:
-        await nodes.uncordon_after_failure(ctx, host, action, error)
-        raise
-    for other in await gather(partial(programs.other, ctx), action.installs(ctx.state)):
-        if other:
-            raise StepFailed(
-                f"{other} Somebody changes files there: find out who, then: pawl resume."
-            )
-    await kubelet_restart.settled(ctx, host, action, times=1)
-    await nodes.give_back(ctx, name)
-    pods = counted(ctx.pods_moved(), "pod", "were")
-    return f"control plane {name} and its kubelet run {action.target}; {pods} moved."
+        },
+    )
+    return new, old
 
 
-async def _lay_images(ctx: Context, action: SwapControlPlaneNode) -> None:
-    """Put the pods' old and new images on the host while everything there still serves."""
+async def _stage_images(ctx: Context, action: SwapControlPlaneNode) -> None:
+    """Ensure that the old and new images of the static pods are on the host."""
     places = [
         Place(host=action.host, component=change.component, version=version)
         for change in action.changes
         for version in sorted({change.source, change.target} - {""})
     ]
-    lie_there = await gather(partial(programs.lie_there, ctx), places)
-    for place, there in zip(places, lie_there, strict=True):
-        if not there:
+    staged = await gather(partial(programs.lie_there, ctx), places)
+    for place, is_staged in zip(places, staged, strict=True):
+        if not is_staged:
             await staging.lay_again(ctx, place)
 
 
-async def _choose(
-    ctx: Context,
-    action: SwapControlPlaneNode,
-    versions: dict[str, str],
-    wanted: dict[str, component.Flags],
+async def _install_kubelet_package(ctx: Context, action: SwapControlPlaneNode) -> None:
+    """Install the new kubelet while the old one still runs, which shortens the pods' downtime."""
+    if (await reachable(ctx, action.host)).of("kubelet").chosen != action.target:
+        await component.switch(ctx, action.host, "kubelet", action.target)
+
+
+async def _write_manifests(
+    ctx: Context, action: SwapControlPlaneNode, configuration: PodConfiguration
 ) -> None:
-    """Choose what the next start of each pod runs, and with which flags."""
+    """Set the image and flags of each stopped static pod."""
     for name in action.restarts:
-        found = await reachable(ctx, action.host)
-        version = versions.get(name)
-        if version and found.of(name).chosen != version:
+        host = await reachable(ctx, action.host)
+        version = configuration.versions.get(name)
+        if version and host.of(name).chosen != version:
             await component.switch(ctx, action.host, name, version)
-        if name in wanted:
-            await component.set_flags(ctx, found, name, wanted[name])
+        if name in configuration.flags:
+            await component.set_flags(ctx, host, name, configuration.flags[name])
 
 
-def _whole(action: SwapControlPlaneNode, version: str, state: ClusterState) -> str:
-    """Return why the machine is not complete again with a kubelet of this version."""
+def _unhealthy_reason(action: SwapControlPlaneNode, version: str, state: ClusterState) -> str:
+    """Return why the node is not Ready at this kubelet version with healthy static pods, or ""."""
     return nodes.node_at(action.node, version, state) or kubelet_restart.sick(
         action.host, action.restarts, state
     )

@@ -1,14 +1,14 @@
-"""Controller-manager, scheduler, cloud-controller-manager and kube-proxy on one host.
+"""Upgrade the controller manager, scheduler, cloud controller manager or kube-proxy on one host.
 
-None of them serves requests, so they need no drain: stopped, another holder takes over the Lease,
-or rules simply stay as they are for the seconds of the restart. A controller-manager that ends does
-not free its Lease, and for its 15 s nobody would make pods or move endpoints: once it has ended for
-certain, pawl frees it, and waits until somebody leads.
+These components need no drain. Another replica takes over a controller's Lease, and kube-proxy's
+rules stay in place during its restart. A controller manager does not release its Lease when it
+exits, which would stall pod creation and endpoint updates for 15 seconds. pawl therefore releases
+the Lease once the process has exited, and waits for a new leader.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable
 from functools import partial
 
 from pawl.engine.context import HOSTS, Context, Late
@@ -24,116 +24,118 @@ from pawl.steps.reachability import reachable
 
 CONTROLLER_SECONDS = 60.0
 LEADS_SECONDS = 60.0
-"""A Lease that could not be freed runs for 15 s, and standbys look at it every 2 s."""
-
-
-def _controller_at(name: str, host: str, version: str, state: ClusterState) -> str:
-    found = state.controller(name, host)
-    if found is None or found.version is None:
-        return f"{name} on {host} does not answer yet."
-    if found.version != version:
-        return f"{name} on {host} answers as {found.version}, not {version}."
-    return "" if found.healthy else f"{name} on {host} is not healthy yet."
-
-
-def _controller_runs(name: str, host: str, version: str, state: ClusterState) -> bool | None:
-    found = state.controller(name, host)
-    return None if found is None or found.version is None else found.version == version
+"""The timeout for a new leader. An unreleased Lease lasts 15 s, and standbys poll every 2 s."""
 
 
 @performs(SwapController)
-async def swap_controller(action: SwapController, ctx: Context) -> str:
+async def upgrade_controller(action: SwapController, ctx: Context) -> str:
     name, host = action.component, action.host
-    found = await reachable(ctx, host)
-    before = flags.emulated_minor(found.of(name).flags)
-    still_old = found.of(name).chosen == action.source
-    dead: list[str] = []
-    await component.perform(
+    installed = (await reachable(ctx, host)).of(name)
+    emulated = flags.emulated_minor(installed.flags) if installed.chosen == action.source else ""
+    controller = component.Upgrade(
         ctx,
-        component.Swap(
-            host=host,
-            component=name,
-            source=action.source,
-            target=action.target,
-            flags=partial(flags.with_emulation, minor=action.emulate),
-            flags_before=partial(flags.with_emulation, minor=before if still_old else ""),
-            runs=partial(_controller_runs, name, host, action.target),
-            healthy=partial(_controller_at, name, host, action.target),
-            healthy_before=partial(_controller_at, name, host, action.source),
-            ended=partial(free_lease, ctx, name, host, dead),
-            parts=HOSTS,
-            seconds=CONTROLLER_SECONDS,
-        ),
+        action,
+        parts=HOSTS,
+        timeout=CONTROLLER_SECONDS,
+        flags=partial(flags.with_emulation, minor=action.emulate),
+        previous_flags=partial(flags.with_emulation, minor=emulated),
     )
-    if dead:
-        await _led(ctx, name, host, {"", *dead})
+
+    while await controller.needs_stop():
+        await controller.prepare()
+        await controller.stop()
+    is_replaced = not controller.installed.up and controller.installed.chosen != action.target
+    former_leader = await free_lease(ctx, name, host) if is_replaced else None
+    await controller.install()
+    await _start(controller, action, partial(_controller_unhealthy_reason, name, host))
+
+    if former_leader is not None:
+        await _wait_for_leader(ctx, name, host, former_leader)
     return f"{name} on {host} runs {action.target}."
 
 
-async def free_lease(ctx: Context, name: str, host: str, dead: list[str]) -> None:
-    """Free the Lease of a controller that was stopped on this host, so that another one leads.
+@performs(SwapKubeProxy)
+async def upgrade_kube_proxy(action: SwapKubeProxy, ctx: Context) -> str:
+    host = action.host
+    if _node_of(host, ctx.state) is None and _node_of(host, await nodes_now(ctx)) is None:
+        raise StepFailed(f"no node runs on {host}, so it has no kube-proxy to upgrade.")
+    proxy = component.Upgrade(ctx, action, parts=HOSTS, timeout=CONTROLLER_SECONDS)
 
-    The holder's identity is added to `dead`, "" if nobody held the Lease.
+    while await proxy.needs_stop():
+        await proxy.prepare()
+        await proxy.stop()
+    await proxy.install()
+    await _start(proxy, action, partial(_proxy_unhealthy_reason, host))
+    return f"kube-proxy on {host} runs {action.target}."
+
+
+async def _start(
+    upgrade: component.Upgrade,
+    action: SwapController | SwapKubeProxy,
+    unhealthy_reason: Callable[[str, ClusterState], str],
+) -> None:
+    """Start and verify the new version, or roll back. `unhealthy_reason` takes a version."""
+    try:
+        await upgrade.start()
+        await upgrade.wait_until(partial(unhealthy_reason, action.target))
+    except Late as cause:
+        async with upgrade.rollback(cause) as version:
+            await upgrade.restart_previous()
+            await upgrade.wait_until(partial(unhealthy_reason, version))
+    await upgrade.verify_checksum()
+
+
+async def free_lease(ctx: Context, name: str, host: str) -> str | None:
+    """Release the Lease of a controller that was stopped on this host, so that another can lead.
+
+    Returns:
+        The identity of the former holder, "" if the Lease was already free, or None if it does not
+        exist or belongs to another host.
     """
     holder = await ctx.tools.holders.holder(name)
     names = names_of(host, ctx.state.hosts, ctx.state.nodes)
     if holder is None or (holder and not is_of(holder, *names)):
-        return
-    dead.append(holder)
+        return None
     if holder:
         async with ctx.effect("free-lease", f"{name} of {host}", on_host=False):
             await ctx.tools.holders.free(name, holder)
+    return holder
 
 
-async def _led(ctx: Context, name: str, host: str, dead: Collection[str]) -> None:
-    """Wait until a live controller leads."""
+async def _wait_for_leader(ctx: Context, name: str, host: str, former_leader: str) -> None:
+    """Wait until a running controller holds the Lease."""
 
-    async def why() -> str:
+    async def has_leader() -> str:
         holder = await ctx.tools.holders.holder(name)
-        return f"no {name} leads; its Lease names {holder or 'nobody'}." if holder in dead else ""
+        if holder in ("", former_leader):
+            return f"{name} has no leader; its Lease holder is {holder or 'empty'}."
+        return ""
 
-    if await ctx.asked(why, LEADS_SECONDS):
+    if await ctx.asked(has_leader, LEADS_SECONDS):
         raise Late(
-            f"no {name} has led for {LEADS_SECONDS:.0f} s; look at "
-            f"{ctx.state.installed(host, name).log_hint} on the control planes, then: pawl resume."
+            f"{name} has had no leader for {LEADS_SECONDS:.0f} s. Check "
+            f"{ctx.state.installed(host, name).log_hint} on the control plane nodes, then run "
+            "`pawl resume`."
         )
+
+
+def _controller_unhealthy_reason(name: str, host: str, version: str, state: ClusterState) -> str:
+    controller = state.controller(name, host)
+    if controller is None or controller.version is None:
+        return f"{name} on {host} does not respond yet."
+    if controller.version != version:
+        return f"{name} on {host} reports version {controller.version}, not {version}."
+    return "" if controller.healthy else f"{name} on {host} is not healthy yet."
 
 
 def _node_of(host: str, state: ClusterState) -> Node | None:
     return next((n for n in state.nodes if (n.host or n.name) == host), None)
 
 
-def _proxy_at(host: str, version: str, state: ClusterState) -> str:
+def _proxy_unhealthy_reason(host: str, version: str, state: ClusterState) -> str:
     node = _node_of(host, state)
     if node is None or node.kube_proxy is None:
-        return f"kube-proxy on {host} does not answer yet."
+        return f"kube-proxy on {host} does not respond yet."
     if node.kube_proxy != version:
-        return f"kube-proxy on {host} answers as {node.kube_proxy}, not {version}."
+        return f"kube-proxy on {host} reports version {node.kube_proxy}, not {version}."
     return ""
-
-
-def _proxy_runs(host: str, version: str, state: ClusterState) -> bool | None:
-    node = _node_of(host, state)
-    return None if node is None or node.kube_proxy is None else node.kube_proxy == version
-
-
-@performs(SwapKubeProxy)
-async def swap_kube_proxy(action: SwapKubeProxy, ctx: Context) -> str:
-    host = action.host
-    if _node_of(host, ctx.state) is None and _node_of(host, await nodes_now(ctx)) is None:
-        raise StepFailed(f"no node runs on {host}, so there is no kube-proxy to swap there.")
-    await component.perform(
-        ctx,
-        component.Swap(
-            host=host,
-            component="kube-proxy",
-            source=action.source,
-            target=action.target,
-            runs=partial(_proxy_runs, host, action.target),
-            healthy=partial(_proxy_at, host, action.target),
-            healthy_before=partial(_proxy_at, host, action.source),
-            parts=HOSTS,
-            seconds=CONTROLLER_SECONDS,
-        ),
-    )
-    return f"kube-proxy on {host} runs {action.target}."

@@ -1,8 +1,10 @@
-"""A new machine is asked whether its DaemonSet pods are Ready, before any pod is moved onto it.
+"""Wait for the DaemonSet pods on a new node before any workload is moved to it.
 
-Ready on all other nodes     it must be Ready here too; past the deadline the run pauses
-on some of them, or unknown  waited for as long, then told
-on none                      told: it was broken before this machine came
+The response to a pod that is not Ready depends on the DaemonSet's state on the other nodes:
+
+- Ready on all of them: the run pauses if the pod is not Ready within the timeout.
+- Ready on some, or unknown: pawl waits for the timeout, and then only reports the pod.
+- Ready on none: pawl only reports it, because the DaemonSet was already broken.
 """
 
 from __future__ import annotations
@@ -15,29 +17,32 @@ from pawl.workloads.daemons import Lack, lacking
 
 
 async def daemons_ready(ctx: Context, node: str) -> str:
-    """Wait for the node's DaemonSet pods; return what to say about those that are not Ready.
+    """Wait for the node's DaemonSet pods, and return a note about those that are not Ready.
 
-    If one that is Ready on every other node is late, the run is paused and `Interrupted` raised.
+    Pauses the run and raises `Interrupted` if a pod that is Ready on all other nodes times out.
     """
     seconds = ctx.timeouts.daemonsets_ready
     if not seconds:
         return ""
-    asked = _Asked(ctx, node)
-    late = await asked.until_ready(seconds)
-    only_here = [x for x in asked.waits if x.only_here] if late else []
+    poller = _Asked(ctx, node)
+    timed_out = await poller.until_ready(seconds)
+    only_here = [x for x in poller.waits if x.only_here] if timed_out else []
     if only_here:
-        why = (
+        reason = (
             f"{only_here[0]}. This did not change for {seconds:.0f} s, so no pod is moved to "
-            f"{node}. Fix it, then: pawl resume."
+            f"{node}. Fix it, then run `pawl resume`."
         )
-        ctx.pause(why, by="pawl")
-        raise Interrupted(why)
-    return "".join(f"; {x}" for x in asked.lacks) + asked.unread
+        ctx.pause(reason, by="pawl")
+        raise Interrupted(reason)
+    return "".join(f"; {x}" for x in poller.lacks) + poller.unread
 
 
 class _Asked:
-    """All facts are read at first, and again when the pods that were lacking are Ready: a node
-    whose network has come takes others that its taints had kept away."""
+    """Tracks the DaemonSet pods that a node is missing.
+
+    The workloads are read again once the missing pods are Ready. When the node's network comes up,
+    its startup taints are removed and more DaemonSets are scheduled on it.
+    """
 
     def __init__(self, ctx: Context, node: str) -> None:
         self.ctx, self.node = ctx, node
@@ -46,11 +51,12 @@ class _Asked:
 
     @property
     def waits(self) -> list[Lack]:
-        """Return the missing pods that are worth waiting for."""
+        """Return the missing pods of DaemonSets that work on at least one other node."""
         return [x for x in self.lacks if not x.everywhere]
 
     async def until_ready(self, seconds: float) -> str:
-        await self.ctx.drains.begin()  # the first new machine begins the phase in which pods move
+        # The first new machine starts the phase in which pods are moved.
+        await self.ctx.drains.begin()
         await self._read()
         return await self.ctx.asked(self._why, seconds)
 
@@ -68,9 +74,9 @@ class _Asked:
     async def _read(self) -> None:
         facts = await self.ctx.workloads()
         if not facts.complete:
-            self.unread = f"; whose DaemonSets it needs is not known ({facts.unread[0].source})"
-        coming = [s.action.machine for s in self.ctx.plan.steps if isinstance(s.action, AddNode)]
-        self.lacks = lacking(facts, self.node, coming)
+            self.unread = f"; its DaemonSets could not be determined ({facts.unread[0].source})"
+        new_nodes = [s.action.machine for s in self.ctx.plan.steps if isinstance(s.action, AddNode)]
+        self.lacks = lacking(facts, self.node, new_nodes)
 
 
 def _kind(daemon: str) -> str:

@@ -1,4 +1,4 @@
-"""Steps on etcd as a whole: leadership, convergence, downgrade."""
+"""Steps on the etcd cluster as a whole: leadership transfer, convergence and downgrade."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ async def move_etcd_leader(action: MoveEtcdLeader, ctx: Context) -> str:
     if state.leader is None:
         raise Temporary("etcd has no leader.", 1.0)
     if state.leader.host == action.away_from:
-        raise Temporary(f"etcd member {action.away_from} leads again.", 1.0)
-    return f"{state.leader.host} leads etcd now."
+        raise Temporary(f"etcd member {action.away_from} is the leader again.", 1.0)
+    return f"{state.leader.host} is now the etcd leader."
 
 
 async def _converged(ctx: Context, why: Why, stop: Why | None = None) -> ClusterState:
-    """Wait until the servers have changed a version by themselves; return the state then."""
+    """Wait for a version change that etcd makes automatically, and return the resulting state."""
     seconds = ctx.timeouts.etcd_converge
     return await ctx.until(
         why, seconds=seconds, every=0.5, parts=etcd_health.ETCD, stop=stop, safe=True
@@ -38,58 +38,60 @@ async def _converged(ctx: Context, why: Why, stop: Why | None = None) -> Cluster
 
 
 def _not_swapped(action: ConvergeEtcd, state: ClusterState) -> str:
-    """Return which member runs another minor and so holds the cluster version; "" if none."""
-    wanted = Minor.parse(action.minor)
+    """Describe a member whose minor version prevents the cluster version change, or return ""."""
+    target = Minor.parse(action.minor)
     for member in state.members:
-        runs = minor_of(member.version or "")
-        if runs is not None and (runs > wanted if action.down else runs < wanted):
+        running = minor_of(member.version or "")
+        if running is not None and (running > target if action.down else running < target):
             return (
                 f"etcd member {member.name} runs {member.version}, so the cluster version cannot "
-                f"become {action.minor}. Somebody has changed it: make a new plan."
+                f"become {action.minor}. It was changed outside pawl. Create a new plan."
             )
     return ""
 
 
 @performs(ConvergeEtcd)
 async def converge_etcd(action: ConvergeEtcd, ctx: Context) -> str:
-    """Wait for the new cluster version on all members; check their ids and alarms."""
+    """Wait for the new cluster version on all members, then check their IDs and alarms."""
 
-    def why(state: ClusterState) -> str:
+    def converged(state: ClusterState) -> str:
         if action.reached(state) is True:
             return ""
-        silent = [m.name for m in state.members if m.version is None]
-        if silent:
-            return f"etcd member {', '.join(silent)} does not answer, which holds the version back."
-        told = sorted({m.cluster_version or "?" for m in state.members})
-        return f"etcd's cluster version is {', '.join(told)}, not {action.minor} yet."
+        unreachable = [m.name for m in state.members if m.version is None]
+        if unreachable:
+            return (
+                f"etcd member {', '.join(unreachable)} does not respond, which blocks the change."
+            )
+        versions = sorted({m.cluster_version or "?" for m in state.members})
+        return f"etcd's cluster version is {', '.join(versions)}, not {action.minor} yet."
 
-    state = await _converged(ctx, why, partial(_not_swapped, action))
-    if other := _not_swapped(action, state):
-        raise StepFailed(other)
+    state = await _converged(ctx, converged, partial(_not_swapped, action))
+    if blocker := _not_swapped(action, state):
+        raise StepFailed(blocker)
     for member in state.members:
         etcd_health.same_member(ctx, member.host, state)
     alarms = sorted({a for m in state.members for a in m.alarms})
     if alarms:
-        raise Unclassifiable(f"etcd raises {', '.join(alarms)} after the roll: clear its cause.")
+        raise Unclassifiable(f"etcd raises {', '.join(alarms)} after the upgrade. Fix the cause.")
     return f"cluster version {action.minor} on all members."
 
 
 @performs(EnableEtcdDowngrade)
 async def enable_etcd_downgrade(action: EnableEtcdDowngrade, ctx: Context) -> str:
-    """Enable the downgrade, unless it is enabled, and wait for the lower storage version."""
+    """Enable the downgrade if needed, and wait for the lower storage version."""
 
-    def why(state: ClusterState) -> str:
+    def downgraded(state: ClusterState) -> str:
         if action.reached(state) is True:
             return ""
-        told = sorted({m.storage_version or "?" for m in state.members})
-        return f"etcd's storage version is {', '.join(told)}, not {action.minor} yet."
+        versions = sorted({m.storage_version or "?" for m in state.members})
+        return f"etcd's storage version is {', '.join(versions)}, not {action.minor} yet."
 
     state = await etcd_health.members_now(ctx)
     if not any(m.downgrade_target for m in state.members):
         await ctx.tools.etcd.downgrade("validate", action.minor)
         async with ctx.effect("enable-downgrade", action.minor, on_host=False):
             await ctx.tools.etcd.downgrade("enable", action.minor)
-    await _converged(ctx, why)
+    await _converged(ctx, downgraded)
     return f"every storage version is {action.minor}: the older binary may start."
 
 
@@ -100,7 +102,7 @@ async def cancel_etcd_downgrade(action: CancelEtcdDowngrade, ctx: Context) -> st
         async with ctx.effect("cancel-downgrade", "etcd", on_host=False):
             await ctx.tools.etcd.downgrade("cancel")
 
-    def why(now: ClusterState) -> str:
+    def canceled(now: ClusterState) -> str:
         if not now.members:
             return "etcd's members could not be read."
         pinned = [m.name for m in now.members if m.downgrade_target]
@@ -108,15 +110,15 @@ async def cancel_etcd_downgrade(action: CancelEtcdDowngrade, ctx: Context) -> st
             return f"etcd member {', '.join(pinned)} still reports a downgrade."
         return _storage_behind(now)
 
-    await _converged(ctx, why)
-    return "the downgrade is cancelled."
+    await _converged(ctx, canceled)
+    return "the downgrade is canceled."
 
 
 def _storage_behind(state: ClusterState) -> str:
-    """Return why the storage version is not back up yet; "" if it is.
+    """Return why the storage version has not been raised again yet, or "".
 
-    The leader raises it within 4 s if all members run one minor, and leaves it if an older one is
-    among them.
+    The leader raises it within 4 seconds if all members run the same minor version, and leaves it
+    unchanged otherwise.
     """
     minors = {minor_of(m.version or "") for m in state.members}
     if len(minors) > 1:

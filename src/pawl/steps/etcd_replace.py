@@ -1,14 +1,14 @@
-"""An etcd member's machine rebuilt from a newer image; its data disk and address are kept.
+"""Recreate an etcd member's machine from a new image, keeping its data disk and address.
 
-etcd is stopped gracefully before the machine goes, because a member that vanishes is noticed by API
-servers only after 30 to 40 s, and one that closes its sockets at once. The new machine starts etcd
-by itself on the old data. If it came back with another disk, or an empty one, pawl stops etcd as
-soon as it can tell: a voter that has forgotten its log, and whom it voted for, may cost the cluster
-writes that it has acknowledged. The machine is kept for a look.
+etcd is stopped gracefully first. API servers notice closed sockets immediately, but need 30 to 40
+seconds to notice a member that disappears. The new machine starts etcd automatically on the old
+data. If it comes up with a different or empty disk, pawl stops etcd as soon as it detects this, and
+keeps the machine for investigation: a voting member that has lost its Raft log and vote can cause
+the loss of acknowledged writes.
 
-etcd itself does not see to it. Tried with 3.5.33, on an empty directory, with cluster state
-`existing` and its old peer URL: it takes up its old member id and starts, and panics ("tocommit is
-out of range") only when the leader that knew it before sends its next heartbeat.
+etcd does not prevent this itself. In a test with 3.5.33, an empty data directory, cluster state
+`existing` and the old peer URL, the member started under its old ID. It panicked ("tocommit is out
+of range") only when the previous leader sent its next heartbeat.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def provider(ctx: Context) -> Machines:
     machines = ctx.tools.machines
     if machines is None:
         raise StepFailed(
-            "this plan replaces machines, but pawl.yaml names no provider of machines: set "
+            "this plan replaces machines, but pawl.yaml configures no machine provider. Set "
             "machines.provider, or plan again with --strategy in-place."
         )
     return machines
@@ -55,32 +55,40 @@ async def replace_etcd_machine(action: ReplaceEtcdMachine, ctx: Context) -> str:
 
 
 async def _built(ctx: Context, machines: Machines, host: str, version: str) -> bool:
-    """Return whether an earlier attempt has made the machine. Its image alone does not tell: where
-    the member went back in place since, it runs another version."""
-    made = next((m for m in await machines.list() if m.name == host), None)
-    if made is None or not made.running or made.versions.get("etcd") != version:
+    """Return whether an earlier attempt has already recreated the machine.
+
+    The machine's image is not sufficient proof, because the member may have been rolled back in
+    place since.
+    """
+    machine = next((m for m in await machines.list() if m.name == host), None)
+    if machine is None or not machine.running or machine.versions.get("etcd") != version:
         return False
-    there = (await ctx.look(host)).host(host)
-    return there is None or not there.of("etcd").up or there.of("etcd").version in ("", version)
+    observed = (await ctx.look(host)).host(host)
+    return (
+        observed is None
+        or not observed.of("etcd").up
+        or observed.of("etcd").version in ("", version)
+    )
 
 
 async def _stop_member(ctx: Context, action: ReplaceEtcdMachine) -> None:
-    """Stop the member gracefully, unless an earlier attempt has removed its machine."""
+    """Stop the member gracefully, unless an earlier attempt has already removed its machine."""
     state = await ctx.look(action.host)
     found = state.host(action.host)
-    known = next((m for m in await provider(ctx).list() if m.name == action.host), None)
-    off = known is None or not known.running
+    machine = next((m for m in await provider(ctx).list() if m.name == action.host), None)
+    is_off = machine is None or not machine.running
     if found is None or not found.reachable:
-        if off:
+        if is_off:
             return
         found = await reachable(ctx, action.host)
     if not found.of("etcd").up:
         return
-    if off and found.of("etcd").version == action.target:
-        return  # an earlier attempt's machine, which its provider has not finished yet
+    if is_off and found.of("etcd").version == action.target:
+        return  # An earlier attempt created this machine, and the provider has not finished it yet.
     if etcd_health.other_disk(ctx, found):
         raise StepFailed(
-            f"the data of etcd member {action.host} was made anew since the plan: make a new plan."
+            f"the data of etcd member {action.host} was recreated after planning. Create a new "
+            "plan."
         )
     await provider(ctx).may_replace(action.host, Image(versions={"etcd": action.target}))
     await etcd_health.before_stop(ctx, action.host, upgraded(ctx.state, action.target))
@@ -95,8 +103,10 @@ async def _stop_member(ctx: Context, action: ReplaceEtcdMachine) -> None:
 
 
 async def _make_anew(ctx: Context, host: str, version: str, before: str = "") -> None:
-    """Have the machine made anew from the image of `version`. Where its provider refuses, start the
-    member again and raise; `before` is what the message begins with."""
+    """Recreate the machine from the image of `version`.
+
+    If the provider fails, the member is restarted and an error is raised that starts with `before`.
+    """
     try:
         async with ctx.effect("replace-machine", f"{host} at {version}", on_host=False) as epoch:
             checksums = checksums_for(ctx.plan.binaries, host, version, ["etcd"])
@@ -111,10 +121,10 @@ async def _make_anew(ctx: Context, host: str, version: str, before: str = "") ->
 
 
 async def _serves_again(ctx: Context, host: str) -> bool:
-    """Start the member after its provider has refused, and return whether it is healthy.
+    """Restart the member after the provider has failed, and return whether it is healthy.
 
-    Mostly the machine was not touched: a plan that does too much, credentials that have run out.
-    Only on the data that the plan knows: a member on another disk stays stopped.
+    The machine is usually unchanged, for example after a rejected Terraform plan or expired
+    credentials. The member is started only if it still has the data disk that the plan recorded.
     """
     planned = ctx.plan.source.disks.get(host, "")
     try:
@@ -148,78 +158,80 @@ async def _comes_up(ctx: Context, host: str, version: str) -> None:
 
 async def _same_disk(ctx: Context, host: str) -> None:
     """Stop etcd and raise if the new machine came back with another data disk."""
-    what = etcd_health.other_disk(ctx, ctx.state.host(host))
-    if not what:
+    mismatch = etcd_health.other_disk(ctx, ctx.state.host(host))
+    if not mismatch:
         return
     await _quarantine(ctx, host)
     raise Unclassifiable(
-        f"etcd member {host} came back with {what}: etcd is stopped there, for a voter without "
-        "its log may lose what the cluster has acknowledged. The other members serve. Attach the "
-        f"disk that it had, start etcd there, then: pawl resume. If that "
-        "disk is lost: `member remove`, an empty directory and `member add`, then a new plan."
+        f"etcd member {host} came back with {mismatch}. pawl stopped it, because a voting member "
+        "without its Raft log can lose acknowledged writes. The other members are serving. Attach "
+        "the original disk, start etcd, then run `pawl resume`. If the disk is lost, run `member "
+        "remove`, empty the data directory, run `member add`, and create a new plan."
     )
 
 
 def _crashes(ctx: Context, host: str) -> Why:
-    """Return a test that says whether etcd crashes in a loop on the host.
+    """Return a check that detects an etcd crash loop on the host.
 
-    The machine starts etcd by itself, so being down may only mean that it is not up yet.
+    A stopped etcd is not a failure here, because the new machine may not have started it yet.
     """
 
-    def stop(state: ClusterState) -> str:
+    def check(state: ClusterState) -> str:
         found = state.host(host)
         if found is None or not found.reachable:
             return ""
         it = found.of("etcd")
         if it.restarts >= startup_failure.CRASHES or it.state == "failed":
-            return f"etcd on {host} ends at each start ({it.state}, {it.restarts} restarts)."
+            return f"etcd on {host} exits at each start ({it.state}, {it.restarts} restarts)."
         return ""
 
-    return stop
+    return check
 
 
 async def claim(ctx: Context, host: str) -> None:
-    """Give the new machine our epoch before anybody else gives it one."""
+    """Store this process's epoch on a new machine before another process can claim it."""
     async with ctx.effect("claim", host) as epoch:
         await ctx.tools.hosts.claim(host, epoch)
-        if ctx.step.action.ON_CONTROL_PLANE:  # all hosts that have the record may be replaced
+        if ctx.step.action.ON_CONTROL_PLANE:  # All hosts that have the plan record may be replaced.
             await plan_records.write(ctx.tools.hosts, [host], ctx.plan, "running", epoch)
 
 
 async def _go_back(ctx: Context, action: ReplaceEtcdMachine, what: str) -> None:
-    """Rebuild the machine from the old image on the same disk, and raise: the step has failed."""
+    """Recreate the machine from the old image with the same disk, and fail the step."""
     host = action.host
-    new = f"etcd {action.target} on the new machine {host} did not become healthy: {what}"
+    report = f"etcd {action.target} on the new machine {host} did not become healthy: {what}"
     state = await ctx.look(host)
     if silent(host, state):
         raise StepFailed(
-            f"{new} The old image was not tried, because etcd cannot be stopped there first. The "
-            "machine's console may tell what is wrong with it."
+            f"{report} pawl did not try the old image, because it cannot stop etcd on that host "
+            "first. Check the machine's console output."
         )
-    failure = await startup_failure.diagnose(ctx, host, "etcd", new)
-    if closed := old_binary_refused(host, action.source, state):
+    failure = await startup_failure.diagnose(ctx, host, "etcd", report)
+    if blocker := old_binary_refused(host, action.source, state):
         await _quarantine(ctx, host)
-        outcome = f"A rollback to the old image is not possible: {closed} etcd is stopped there."
+        outcome = f"A rollback to the old image is not possible: {blocker} etcd is stopped there."
         raise StepFailed(failure.message(outcome))
     ctx.waiting(f"{failure.report}\nRolling back to the image of etcd {action.source}.")
-    new = f"{failure.report}\n"
+    report = f"{failure.report}\n"
     try:
         await component.stop(ctx, host, "etcd")
-        await _make_anew(ctx, host, action.source, new)
+        await _make_anew(ctx, host, action.source, report)
         await _comes_up(ctx, host, action.source)
     except (Late, Unreachable) as error:
         if silent(host, await ctx.look(host)):
-            raise StepFailed(f"{new}Then the machine of the old image: {error}") from error
+            raise StepFailed(
+                f"{report}The machine with the old image failed too: {error}"
+            ) from error
         await _quarantine(ctx, host)
         raise Unclassifiable(
-            f"{new}The old image did not help either ({error}), so the data disk of {host} is "
-            "most likely empty or damaged. etcd is stopped there, and the disk is kept as "
-            "evidence. The other members serve; replace this one by `member remove`, an empty "
-            "directory and `member add`, then: pawl resume."
+            f"{report}The old image failed too ({error}), so the data disk of {host} is probably "
+            "empty or damaged. etcd is stopped there, and the disk is kept as evidence. The other "
+            "members are serving. To replace this member, run `member remove`, empty the data "
+            "directory and run `member add`. Then run `pawl resume`."
         ) from error
     raise component.WentBack(
-        f"{new}The machine was made again from the image of {action.source} and is healthy on "
-        "the same data. Find out what is wrong with the new image, then: pawl resume."
+        f"{report}The machine was recreated from the image of {action.source} and is healthy on "
+        "the same data. Fix the new image, then run `pawl resume`."
     )
 
 

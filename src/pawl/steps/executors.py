@@ -1,4 +1,4 @@
-"""Which function performs which kind of step."""
+"""The registry that maps each kind of action to its executor."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ EXECUTORS: dict[type[Action], Executor[Any]] = {}
 
 
 def performs(kind: type[A]) -> Callable[[Executor[A]], Executor[A]]:
-    """Make the decorated function the executor of this kind."""
+    """Register the decorated function as the executor for this kind of action."""
 
     def register(executor: Executor[A]) -> Executor[A]:
         EXECUTORS[kind] = executor
@@ -24,5 +24,5 @@ def performs(kind: type[A]) -> Callable[[Executor[A]], Executor[A]]:
 
 
 async def perform(action: Action, ctx: Context) -> str:
-    """Bring the action's end state about and verify it; return a note for the record."""
+    """Execute an action, verify its end state, and return a note for the journal."""
     return await EXECUTORS[type(action)](action, ctx)

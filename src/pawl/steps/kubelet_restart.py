@@ -1,9 +1,8 @@
-"""Static pods that end and start anew with their kubelet: etcd member, API server, controllers.
+"""Stop and start the static pods that restart with a control plane node's kubelet.
 
-    out of the balancer -> etcd's lead moved -> API server and member ended -> kubelet swapped
-    -> both started -> all healthy -> back in
-
-So the swap of such a kubelet is guarded as that of an etcd member and of an API server together.
+Upgrading such a kubelet restarts the node's etcd member and API server, so it needs the safety
+checks of both. The API server leaves the load balancer and etcd leadership is moved before the pods
+stop, and the API server rejoins only after all pods are healthy.
 """
 
 from __future__ import annotations
@@ -25,14 +24,16 @@ from pawl.steps.reachability import reachable
 
 PARTS: frozenset[Part] = api_server.SERVING | etcd_health.ETCD
 SETTLED = 20.0
-"""Seconds after its start in which a kubelet looks at each static pod at least once (its
-fileCheckFrequency). A pod that it has not started anew by then stays as it is: so it is between two
-patch releases."""
+"""The kubelet's fileCheckFrequency. A static pod that has not been restarted this long after the
+kubelet started keeps running, as happens in a patch upgrade."""
 
 
 async def leave(ctx: Context, host: str, action: SwapNode) -> None:
-    """Take the host's API server out of the balancer and etcd's lead from its member, as far as
-    they run."""
+    """Drain the host's API server from the load balancer, and move etcd leadership away.
+
+    Raises:
+        Untouched: This was not possible. The API server is returned to the load balancer.
+    """
     if not action.restarts:
         return
     found = await reachable(ctx, host)
@@ -40,42 +41,42 @@ async def leave(ctx: Context, host: str, action: SwapNode) -> None:
         if api_server.COMPONENT in action.restarts and found.of(api_server.COMPONENT).up:
             await api_server.leave_balancer(ctx, host)
         if "etcd" in action.restarts and found.of("etcd").up:
-            done = (n.host or n.name for n in ctx.state.nodes if n.kubelet == action.target)
-            await etcd_health.before_stop(ctx, host, tuple(done))
-    except StepFailed as error:  # an API server that was not stopped may serve as before
+            upgraded = (n.host or n.name for n in ctx.state.nodes if n.kubelet == action.target)
+            await etcd_health.before_stop(ctx, host, tuple(upgraded))
+    except StepFailed as error:  # Nothing was stopped, so the API server can serve again.
         if api_server.COMPONENT in action.restarts and found.of(api_server.COMPONENT).up:
             with suppress(StepFailed, Unreachable):
                 await api_server.enter_balancer(ctx, host)
         if isinstance(error, Temporary):
-            raise  # it is tried again
+            raise  # The step is retried.
         raise Untouched(str(error)) from error
 
 
 async def end_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
-    """End those of these static pods that run: controllers, then the API server, then etcd.
+    """Stop the running static pods in order: controllers, API server, etcd.
 
-    Without its member, the writes that kept connections send during the server's shutdown delay
-    fail (3 to 5 each time). If only the API server is ended, the new kubelet replaces etcd's pod
-    late, and takes half a minute for it. Both were seen in the lab.
+    The order matters, as seen in the lab. If etcd stops first, writes fail during the API server's
+    shutdown delay (3 to 5 each time). If only the API server is stopped, the new kubelet takes half
+    a minute to replace the etcd pod.
     """
 
-    async def end(name: str) -> None:
+    async def stop_pod(name: str) -> None:
         it = (await reachable(ctx, host)).of(name)
         if it.state in ("down", "failed"):
             return
         why = None if name in CONTROLLERS else must_run(ctx, host, (name,))
         await stop(ctx, host, name, it.version, why, PARTS)
         if name in CONTROLLERS:
-            await controllers.free_lease(ctx, name, host, [])
+            await controllers.free_lease(ctx, name, host)
 
-    for turn in reversed(_turns(pods)):
-        await gather(end, turn)
+    for group in reversed(_turns(pods)):
+        await gather(stop_pod, group)
 
 
 async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
-    """Start these static pods, and wait until each is healthy before the next one needs it."""
+    """Start the static pods in dependency order, waiting until each group is healthy."""
 
-    async def begin(name: str) -> None:
+    async def start_pod(name: str) -> None:
         found = await reachable(ctx, host)
         if not found.of(name).up:
             await start(ctx, host, name)
@@ -91,47 +92,50 @@ async def start_pods(ctx: Context, host: str, pods: Collection[str]) -> None:
         except Late as late:
             raise startup_failure.StartFailed(str(late), name) from late
 
-    for turn in _turns(pods):
-        await gather(begin, turn)
+    for group in _turns(pods):
+        await gather(start_pod, group)
 
 
 def _turns(pods: Collection[str]) -> list[list[str]]:
-    """Return static pods in groups, each after those that it needs."""
-    turns = (("etcd",), (api_server.COMPONENT,), CONTROLLERS)
-    return [[name for name in turn if name in pods] for turn in turns]
+    """Group the static pods in the order in which they must start."""
+    groups = (("etcd",), (api_server.COMPONENT,), CONTROLLERS)
+    return [[name for name in group if name in pods] for group in groups]
 
 
 def must_run(ctx: Context, host: str, components: Collection[str]) -> Why:
-    """Return what says why these components of a host must not be restarted now."""
+    """Return a check that reports why these components on the host cannot be stopped now."""
     limit = ctx.policy.limits.etcd_lag_entries
 
-    def why(state: ClusterState) -> str:
+    def blocker(state: ClusterState) -> str:
         if "etcd" in components and (told := etcd_health.must_run(host, limit, state)):
             return told
         serves = api_server.COMPONENT in components
         return api_server.must_serve(host, state) if serves else ""
 
-    return why
+    return blocker
 
 
 async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> None:
-    """Wait until every pod was started anew or stays, and all are healthy, `times` in a row; then
-    let the API server take requests again."""
+    """Wait for the static pods to be healthy, then return the API server to the load balancer.
+
+    Each pod must have restarted under the new kubelet or be known to keep running, and all must be
+    healthy in `times` consecutive polls.
+    """
     if not action.restarts:
         return
     began = ctx.now()
 
-    def why(state: ClusterState) -> str:
+    def settled(state: ClusterState) -> str:
         found = state.host(host)
         if found is None or not found.reachable:
-            return f"{host} does not answer."
+            return f"{host} is unreachable."
         kubelet = found.of("kubelet").since
         for component in action.restarts:
             it = found.of(component)
             if it.state != "up":
                 return f"{component} on {host} is {it.state or 'gone'}."
             if it.since < kubelet and ctx.now() - began < SETTLED:
-                return f"the kubelet on {host} may start {component} anew yet."
+                return f"the kubelet on {host} may still restart {component}."
         return sick(host, [c for c in action.restarts if c not in CONTROLLERS], state)
 
     before = {name: ctx.state.installed(host, name).restarts for name in action.restarts}
@@ -145,9 +149,9 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
 
     seconds = ctx.timeouts.member_healthy + ctx.timeouts.apiserver_ready
     try:
-        await ctx.until(why, host, seconds=seconds, times=times, stop=crash_loop, parts=PARTS)
+        await ctx.until(settled, host, seconds=seconds, times=times, stop=crash_loop, parts=PARTS)
     except Late as late:
-        ordered = (name for turn in _turns(action.restarts) for name in turn)
+        ordered = (name for group in _turns(action.restarts) for name in group)
         culprit = next((name for name in ordered if sick(host, (name,), ctx.state)), "kubelet")
         failure = await startup_failure.diagnose(ctx, host, culprit, str(late), late)
         raise Late(failure.message()) from late
@@ -158,11 +162,11 @@ async def settled(ctx: Context, host: str, action: SwapNode, times: int = 3) -> 
 
 
 def sick(host: str, pods: Collection[str], state: ClusterState) -> str:
-    """Return why one of these static pods of a host is not healthy; "" where all are."""
+    """Return why one of these static pods is unhealthy, or "" if all are healthy."""
     for name in pods:
         if name == "etcd":
-            if told := etcd_health.not_healthy(host, state):
-                return told
+            if reason := etcd_health.not_healthy(host, state):
+                return reason
         elif name == api_server.COMPONENT:
             server = state.api_server(host)
             if not (server and server.ready):

@@ -1,7 +1,7 @@
-"""Keep cordons and taints in place while pawl works on a node.
+"""Keep pawl's cordons and taints in place while a node is drained.
 
-If somebody removes one, it is put back once. The second time the run is paused, because that was no
-accident and two people work against each other.
+A removed marker is restored once. If it is removed again, another person or tool is working against
+pawl, and the run pauses.
 """
 
 from __future__ import annotations
@@ -16,33 +16,33 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.ports.observer import Part
 
 NODES: frozenset[Part] = frozenset({"nodes"})
-"""What a look at node objects and their Leases reads."""
+"""The part of the cluster state that contains the Node objects and their Leases."""
 
 
 async def nodes_now(ctx: Context) -> ClusterState:
-    """Read the nodes again; raise `Unreachable` if the list failed.
+    """Read the nodes again, and raise `Unreachable` if that fails.
 
-    Without that, a node that could not be read would pass for one that was deleted.
+    Otherwise, a node that could not be read would appear to be deleted.
     """
     state = await ctx.look(parts=NODES)
-    lost = next((u.why for u in state.unread if u.source == "nodes"), None)
-    if lost is not None:
-        raise Unreachable(f"the nodes could not be read: {lost}")
+    error = next((u.why for u in state.unread if u.source == "nodes"), None)
+    if error is not None:
+        raise Unreachable(f"the nodes could not be read: {error}")
     return state
 
 
 async def keep_closed(ctx: Context, node: str) -> None:
-    """Restore the node's cordon and the taints of all nodes that the plan has closed by now.
+    """Restore the node's cordon, and the taints that earlier steps added to other nodes.
 
-    Nodes whose turn is yet to come stay open: nothing new has taken their place. The watch only
-    tells when to look; what is done follows a fresh reading.
+    Nodes that a later step taints are left alone, because their replacements do not exist yet. The
+    watch cache only triggers the check; changes are based on a new observation.
     """
-    seen = ctx.drains.cache.nodes
+    watched = ctx.drains.cache.nodes
     earlier = takewhile(lambda s: s.id != ctx.step.id, ctx.plan.steps)
-    closes = [s.action for s in earlier if isinstance(s.action, CloseNodes)]
-    opened = {n for c in closes for n in c.nodes if n in seen and not seen[n].closed}
-    uncordoned = node in seen and not seen[node].unschedulable
-    if not opened and not uncordoned:
+    taint_steps = [s.action for s in earlier if isinstance(s.action, CloseNodes)]
+    untainted = {n for c in taint_steps for n in c.nodes if n in watched and not watched[n].closed}
+    uncordoned = node in watched and not watched[node].unschedulable
+    if not untainted and not uncordoned:
         return
     state = await ctx.look(parts=NODES)
     found = state.node(node)
@@ -50,7 +50,7 @@ async def keep_closed(ctx: Context, node: str) -> None:
         once(ctx, (node, "cordon"), _opened(node, "cordon"))
         async with ctx.effect("cordon", node, on_host=False):
             await ctx.tools.kube.cordon(node, ctx.owner)
-    for name in sorted(opened):
+    for name in sorted(untainted):
         found = state.node(name)
         if found is not None and not marks.closed(found):
             once(ctx, (name, "taint"), _opened(name, "taint"))
@@ -60,14 +60,13 @@ async def keep_closed(ctx: Context, node: str) -> None:
 
 def _opened(node: str, what: str) -> str:
     return (
-        f"Somebody has taken pawl's {what} off node {node} again while it is drained. Find out "
-        "who, then go on with: pawl resume."
+        f"pawl's {what} was removed from node {node} again during the drain. Find out what "
+        "removes it, then run `pawl resume`."
     )
 
 
 def once(ctx: Context, mark: tuple[str, str], why: str) -> None:
-    """Return the first time that a `mark` (whose, what) is put back; pause the run with `why`
-    the second time."""
+    """Record that a marker (object, kind) is being restored, and pause the run the second time."""
     if mark in ctx.drains.reasserted:
         ctx.pause(why, by="pawl")
         ctx.safe_point()

@@ -1,16 +1,18 @@
-"""Nodes: in place, or a new machine for each old one.
+"""Upgrade nodes, in place or by replacing their machines.
 
-pawl's cordon carries the run's name, so that it is known whose it is; somebody else's is neither
-taken over nor lifted. A node that could not be drained gets its cordon back before the step fails.
+pawl's cordon records the run that set it. A cordon from another owner is never taken over or
+removed. A node that cannot be drained is uncordoned before the step fails.
 """
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from functools import partial
 
 from pawl.drain.drain import Stalled, accepted_bare, drain
 from pawl.engine import own_marks
-from pawl.engine.context import Context, Interrupted
+from pawl.engine.context import Context, Interrupted, Late
 from pawl.model.actions import AddNode, CloseNodes, OpenNodes, RetireNode, SwapNode
 from pawl.model.binaries import checksums_for
 from pawl.model.errors import ArtifactError, StepFailed, Temporary, Unreachable
@@ -30,13 +32,14 @@ from pawl.steps.reachability import reachable
 
 
 class LeftBehind(Exception):
-    """The node cannot be drained, stays closed, and the rest goes on without it."""
+    """The node cannot be drained. It stays cordoned, and the run continues without it."""
 
     def note(self, name: str) -> str:
-        return f"node {name} stays behind, closed: {self}"
+        return f"node {name} is quarantined and stays cordoned: {self}"
 
 
 def node_at(name: str, version: str, state: ClusterState) -> str:
+    """Return why the node is not Ready at this kubelet version, or ""."""
     node = state.node(name)
     if node is None:
         return f"node {name} is not registered yet."
@@ -45,74 +48,51 @@ def node_at(name: str, version: str, state: ClusterState) -> str:
     return "" if node.ready else f"node {name} is not Ready yet."
 
 
-def kubelet_runs(name: str, version: str, state: ClusterState) -> bool | None:
-    """Return True if the node reports this version, else None.
-
-    The node object keeps the last report, so an old version may only mean "not reported yet".
-    """
-    node = state.node(name)
-    return True if node is not None and node.kubelet == version else None
-
-
-def host_of(node: Node | None, name: str) -> str:
-    return (node.host if node else "") or name
-
-
 @performs(SwapNode)
-async def swap_node(action: SwapNode, ctx: Context) -> str:
+async def upgrade_node(action: SwapNode, ctx: Context) -> str:
+    """Drain a node, upgrade its kubelet and uncordon it."""
     name = action.node
-    node = (await nodes_now(ctx)).node(name)
-    if node is None:
-        raise StepFailed(f"node {name} is gone from the cluster: make a new plan.")
-    host = host_of(node, name)
-    found = await reachable(ctx, host)
-    ends_first = action.ends_first(ctx.state)
-    if _still_old(ctx, action, found.of("kubelet").chosen, host):
+    if (await nodes_now(ctx)).node(name) is None:
+        raise StepFailed(f"node {name} no longer exists. Create a new plan.")
+    host = action.on(ctx.state)
+    before = (await reachable(ctx, host)).of("kubelet")
+    pods = action.ends_first(ctx.state)
+    parts = NODES | kubelet_restart.PARTS if action.restarts else NODES
+    blocker = kubelet_restart.must_run(ctx, host, action.restarts) if action.restarts else None
+    kubelet = component.Upgrade(ctx, action, parts=parts, timeout=ctx.timeouts.node_ready)
+
+    if action.drain and before.up and before.chosen != action.target:
+        await startup.require_restartable(ctx, host)
         try:
-            if action.drain:
-                await startup.require_restartable(ctx, host)
-                await empty(ctx, name, leaving=False)
-        except LeftBehind as left:
-            return left.note(name)
+            await empty(ctx, name, leaving=False)
+        except LeftBehind as quarantine:
+            return quarantine.note(name)
 
-    async def leave() -> None:
-        # Where pawl has ended the API server, an earlier attempt has run kubeadm already.
-        if not ctx.state.installed(host, "kube-apiserver").by_pawl:
-            await configure(ctx, host, action)  # kubeadm asks the API through the balancer
-        await kubelet_restart.leave(ctx, host, action)
-        await kubelet_restart.end_pods(ctx, host, ends_first)
+    async with return_to_service_on_failure(ctx, host, action):
+        while await kubelet.needs_stop():
+            await kubelet.prepare()
+            # If pawl has stopped the API server, an earlier attempt has already run kubeadm.
+            if not ctx.state.installed(host, "kube-apiserver").by_pawl:
+                await configure(ctx, host, action)
+            await kubelet_restart.leave(ctx, host, action)
+            await kubelet_restart.end_pods(ctx, host, pods)
+            await kubelet.stop(blocker)
+        await kubelet.install()
+        try:
+            await kubelet.start()
+            await kubelet_restart.start_pods(ctx, host, pods)
+            await kubelet.wait_until(partial(node_at, name, action.target))
+        except Late as cause:
+            async with kubelet.rollback(cause) as version:
+                await kubelet.restart_previous()
+                await kubelet_restart.start_pods(ctx, host, pods)
+                await kubelet.wait_until(partial(node_at, name, version))
+        await kubelet.verify_checksum()
 
-    try:
-        await component.perform(
-            ctx,
-            component.Swap(
-                host=host,
-                component="kubelet",
-                source=action.source,
-                target=action.target,
-                runs=partial(kubelet_runs, name, action.target),
-                healthy=partial(node_at, name, action.target),
-                healthy_before=partial(node_at, name, action.source),
-                parts=NODES | kubelet_restart.PARTS if action.restarts else NODES,
-                seconds=ctx.timeouts.node_ready,
-                leave=leave,
-                started=partial(kubelet_restart.start_pods, ctx, host, ends_first),
-                must_run=kubelet_restart.must_run(ctx, host, action.restarts)
-                if action.restarts
-                else None,
-            ),
-        )
-    except component.WentBack:
-        await kubelet_restart.settled(ctx, host, action)
-        await give_back(ctx, name)
-        raise
-    except (StepFailed, ArtifactError, Interrupted) as error:
-        await uncordon_after_failure(ctx, host, action, error)
-        raise
     await kubelet_restart.settled(ctx, host, action)
     await give_back(ctx, name)
-    pods = counted(ctx.pods_moved(), "pod", "were")
-    return f"node {name} runs kubelet {action.target}; {pods} moved for it."
+    moved = counted(ctx.pods_moved(), "pod", "were")
+    return f"node {name} runs kubelet {action.target}; {moved} moved for it."
 
 
 def is_unchanged(action: SwapNode, state: ClusterState) -> bool:
@@ -124,18 +104,27 @@ def is_unchanged(action: SwapNode, state: ClusterState) -> bool:
     return running and kubelet.runs != action.target
 
 
-async def uncordon_after_failure(
-    ctx: Context, host: str, action: SwapNode, error: Exception
-) -> None:
-    """Uncordon the node of a failed step if its old kubelet is still running.
+@asynccontextmanager
+async def return_to_service_on_failure(
+    ctx: Context, host: str, action: SwapNode, healthy_polls: int = 3
+) -> AsyncIterator[None]:
+    """Return the node to service if the block fails and its old kubelet is running.
 
     The node stays cordoned if the step will be retried, or if the new kubelet has started but has
-    not been verified.
+    not been verified. After a rollback, the static pods must be healthy in `healthy_polls` polls.
     """
-    before_stop = isinstance(error, component.Untouched | Interrupted)
-    failed = is_unchanged(action, ctx.state) and not isinstance(error, Temporary)
-    if failed or (before_stop and ctx.state.installed(host, "kubelet").up):
+    try:
+        yield
+    except component.WentBack:
+        await kubelet_restart.settled(ctx, host, action, healthy_polls)
         await give_back(ctx, action.node)
+        raise
+    except (StepFailed, ArtifactError, Interrupted) as error:
+        before_stop = isinstance(error, component.Untouched | Interrupted)
+        failed = is_unchanged(action, ctx.state) and not isinstance(error, Temporary)
+        if failed or (before_stop and ctx.state.installed(host, "kubelet").up):
+            await give_back(ctx, action.node)
+        raise
 
 
 async def configure(ctx: Context, host: str, action: SwapNode) -> None:
@@ -158,24 +147,23 @@ async def configure(ctx: Context, host: str, action: SwapNode) -> None:
             async with ctx.effect("remove-master-taint", action.node, on_host=False):
                 await ctx.tools.kube.untaint(action.node, MASTER_TAINT)
     except (Temporary, Unreachable):
-        raise  # it is tried again
+        raise  # The step is retried.
     except StepFailed:
         await give_back(ctx, action.node)
         raise
 
 
-def _still_old(ctx: Context, action: SwapNode, linked: str | None, host: str) -> bool:
-    """Return whether the kubelet still runs the old binary, so that pods must leave first."""
-    found = ctx.state.host(host)
-    up = found is not None and found.of("kubelet").up
-    return linked != action.target and up
-
-
 async def empty(ctx: Context, name: str, *, leaving: bool, needed: bool = False) -> None:
-    """Cordon and drain; on failure or interruption the cordon is given back. `leaving`: its machine
-    goes afterwards, so load balancers are told first, and have the drain's time to notice. A node
-    that stalls is left behind, closed, where the policy has room for one more and it is not
-    `needed`; else the run pauses.
+    """Cordon and drain a node, and uncordon it again if the drain fails or is interrupted.
+
+    Args:
+        leaving: Whether the machine is deleted afterward. Service load balancers are then notified
+            first, so that they can react during the drain.
+        needed: Whether the run cannot continue without this node.
+
+    Raises:
+        LeftBehind: The drain stalled and the node was quarantined, as far as the policy allows.
+        Interrupted: The drain stalled and the run was paused.
     """
     await cordon(ctx, name)
     try:
@@ -190,7 +178,7 @@ async def empty(ctx: Context, name: str, *, leaving: bool, needed: bool = False)
         await give_back(ctx, name)
         raise Interrupted(str(stalled)) from stalled
     except (Temporary, Unreachable):
-        raise  # it goes on from where it stands
+        raise  # The retry continues the drain.
     except (StepFailed, Interrupted):
         await give_back(ctx, name)
         raise
@@ -199,7 +187,7 @@ async def empty(ctx: Context, name: str, *, leaving: bool, needed: bool = False)
 async def cordon(ctx: Context, name: str) -> None:
     node = (await nodes_now(ctx)).node(name)
     if node is not None and node.unschedulable:
-        return  # ours from before, or somebody else's: closed to new pods either way
+        return  # Already cordoned, by pawl or by another owner.
     async with ctx.effect("cordon", name, on_host=False):
         await ctx.tools.kube.cordon(name, ctx.owner)
 
@@ -219,6 +207,7 @@ async def _return_to_load_balancers(ctx: Context, name: str) -> None:
 
 
 async def give_back(ctx: Context, name: str) -> None:
+    """Remove pawl's cordon and its load balancer taint from a node."""
     await _return_to_load_balancers(ctx, name)
     node = (await nodes_now(ctx)).node(name)
     if node is not None and marks.ours(node):
@@ -242,27 +231,27 @@ async def add_node(action: AddNode, ctx: Context) -> str:
     ready = partial(node_at, action.machine, action.target)
     await ctx.until(ready, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)
     await programs.from_image(ctx, action)
-    lacking = await daemons_ready(ctx, action.machine)
-    silent = await _proxied(ctx, action.machine)
-    await ctx.until(ready, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)  # and still
-    return f"node {action.machine} is Ready at {action.target}{silent}{lacking}."
+    daemonset_note = await daemons_ready(ctx, action.machine)
+    proxy_note = await _proxied(ctx, action.machine)
+    # It must still be Ready.
+    await ctx.until(ready, seconds=ctx.timeouts.node_ready, safe=True, parts=NODES)
+    return f"node {action.machine} is Ready at {action.target}{proxy_note}{daemonset_note}."
 
 
 async def _proxied(ctx: Context, host: str) -> str:
-    """Wait until kube-proxy on a new machine answers health checks.
+    """Wait until kube-proxy on a new machine opens its health port, because pods need Services.
 
-    Until then no Service can be reached from there. Return what to say if it does not answer in
-    time. A kube-proxy that runs as a pod is not asked.
+    Returns a note if that times out. A kube-proxy that runs as a pod is not checked here.
     """
     seconds, port = ctx.timeouts.kube_proxy_ready, ctx.tools.config.layout.kube_proxy_health_port
     if not seconds or not any(n.kube_proxy for n in ctx.state.nodes if n.host != host):
         return ""
 
-    async def why() -> str:
+    async def blocker() -> str:
         silent = await ctx.tools.hosts.listens(host, port) is False
-        return f"kube-proxy on {host} does not answer health checks yet." if silent else ""
+        return f"kube-proxy on {host} has not opened its health port yet." if silent else ""
 
-    if await ctx.asked(why, seconds):
+    if await ctx.asked(blocker, seconds):
         return f"; its kube-proxy opened no port {port} within {seconds:.0f} s"
     return ""
 
@@ -279,12 +268,12 @@ async def close_nodes(action: CloseNodes, ctx: Context) -> str:
 
 
 async def reopen(ctx: Context, node: Node) -> bool:
-    """Take off what closes the node to new pods; return whether there was anything."""
-    closes = [t for t in node.taints if t.key == marks.CLOSED.key]
-    for taint in closes:
+    """Remove pawl's NoSchedule taint from the node, and return whether it had one."""
+    taints = [t for t in node.taints if t.key == marks.CLOSED.key]
+    for taint in taints:
         async with ctx.effect("untaint", node.name, on_host=False):
             await ctx.tools.kube.untaint(node.name, taint)
-    return bool(closes)
+    return bool(taints)
 
 
 @performs(OpenNodes)
@@ -306,8 +295,8 @@ async def retire_node(action: RetireNode, ctx: Context) -> str:
         if node.ready:
             try:
                 await empty(ctx, name, leaving=True)
-            except LeftBehind as left:
-                return left.note(name)
+            except LeftBehind as quarantine:
+                return quarantine.note(name)
         else:
             await _not_lost(ctx, name)
         await _detached(ctx, name)
@@ -317,41 +306,42 @@ async def retire_node(action: RetireNode, ctx: Context) -> str:
         async with ctx.effect("remove-machine", action.machine, on_host=False):
             await machines.remove(action.machine)
     pods = counted(ctx.pods_moved(), "pod")
-    return f"node {name} is gone; {pods} moved from it."
+    return f"deleted node {name}; {pods} moved from it."
 
 
 async def _not_lost(ctx: Context, name: str) -> None:
-    """Fail if a node that is not Ready still has pods, because they may run unseen. Pods without a
-    controller may go with it where a person has accepted that."""
-    there = [own_marks.seen(ctx, p) for p in await ctx.tools.kube.pods_on(name)]
+    """Fail if a NotReady node still has pods, because they may still be running.
+
+    Unmanaged pods are allowed if the plan has a waiver for them.
+    """
+    pods = [own_marks.seen(ctx, p) for p in await ctx.tools.kube.pods_on(name)]
     moving = [
         p
-        for p in there
+        for p in pods
         if not (p.stays_on_node or p.released) and (p.owner or not accepted_bare(p, ctx))
     ]
     if moving:
         raise StepFailed(
             f"node {name} is not Ready and still has {counted(len(moving), 'pod')}, which may "
-            "run on "
-            "unseen: bring it back or delete it by hand, then: pawl resume."
+            "still be running. Recover or delete the node, then run `pawl resume`."
         )
 
 
 async def _detached(ctx: Context, name: str) -> None:
     """Wait until no volume is attached to the node.
 
-    A machine that is removed earlier blocks its volumes for every other node, for six minutes or
-    forever.
+    If the machine is deleted earlier, other nodes cannot attach its volumes for six minutes or
+    more.
     """
 
-    def about(change: Change) -> bool:
+    def is_relevant(change: Change) -> bool:
         item = getattr(change, "item", None)
         return item is None or (isinstance(item, WatchedVolume) and item.node == name)
 
     await ctx.drains.begin()
-    most = ctx.timeouts.volume_detach
-    deadline = ctx.now() + most
-    with ctx.drains.cache.subscribe(about) as subscription:
+    timeout = ctx.timeouts.volume_detach
+    deadline = ctx.now() + timeout
+    with ctx.drains.cache.subscribe(is_relevant) as subscription:
         while True:
             subscription.clear()
             count = await ctx.tools.kube.volumes_attached(name)
@@ -362,7 +352,7 @@ async def _detached(ctx: Context, name: str) -> None:
             if ctx.now() >= deadline:
                 raise StepFailed(
                     f"{counted(count, 'volume', 'are')} still attached to {name} after "
-                    f"{most:.0f} s: "
-                    "look at their VolumeAttachments; the machine is kept. Then: pawl resume."
+                    f"{timeout:.0f} s, so the machine was kept. Check the VolumeAttachments, then "
+                    "run `pawl resume`."
                 )
             await subscription.wait(deadline - ctx.now())

@@ -13,7 +13,7 @@ from pawl.model.errors import StepFailed
 from pawl.model.facts.cluster import Sums
 
 STARTS = 60.0
-"""Seconds until all components of a machine that is new must run."""
+"""The timeout for all components on a new machine to start."""
 
 
 def files_of(ctx: Context, place: Place) -> Sums:
@@ -21,26 +21,25 @@ def files_of(ctx: Context, place: Place) -> Sums:
     files = approved(ctx.plan.binaries, place)
     if not files:
         raise StepFailed(
-            f"the plan does not say which bytes {place.component} {place.version} has on "
-            f"{place.host}, so it is not run there: make a new plan."
+            f"the plan has no checksums for {place.component} {place.version} on {place.host}, "
+            "so pawl will not run it. Create a new plan."
         )
     return files
 
 
 def on_record(ctx: Context, place: Place) -> bool:
-    """Return whether the host has on record that the approved files are there, unchanged."""
+    """Return whether the host's records show the approved files as staged and unchanged."""
     ready = ctx.state.installed(place.host, place.component).ready
     return holds(ready.get(place.version, {}), files_of(ctx, place))
 
 
 async def has_image(ctx: Context, place: Place) -> bool:
-    """Return whether a start there would take the image that was compared, where it takes one."""
+    """Return whether the verified image is still on the host. True if there is no image."""
     return await ctx.tools.runtime.has_image(place.host, place.component, place.version)
 
 
 async def lie_there(ctx: Context, place: Place) -> bool:
-    """Return whether the approved files are on the host, and a start would take them, by hashing
-    them if needed."""
+    """Return whether the approved files are on the host, hashing them if they are not recorded."""
     if not on_record(ctx, place):
         found = await ctx.tools.runtime.sums(place.host, place.component, place.version)
         if not holds(found, files_of(ctx, place)):
@@ -49,37 +48,43 @@ async def lie_there(ctx: Context, place: Place) -> bool:
 
 
 async def other(ctx: Context, place: Place) -> str:
-    """Return why the running program is not the approved one; "" if it is."""
-    wanted = files_of(ctx, place).get(place.component, "")
-    runs = await ctx.tools.runtime.program(place.host, place.component)
-    if runs == wanted:
+    """Return why the running binary is not the approved one, or "" if it is."""
+    expected = files_of(ctx, place).get(place.component, "")
+    actual = await ctx.tools.runtime.program(place.host, place.component)
+    if actual == expected:
         return ""
-    if not runs:
-        return f"{place.component} on {place.host} does not run."
+    if not actual:
+        return f"{place.component} on {place.host} is not running."
     return (
-        f"{place.component} on {place.host} runs another program than the {place.version} of the "
-        f"plan: its SHA-256 is {runs[:12]}…, not {wanted[:12]}…"
+        f"{place.component} on {place.host} runs a binary that differs from the {place.version} in "
+        f"the plan: its SHA-256 is {actual[:12]}…, not {expected[:12]}…"
     )
 
 
+async def require_approved(ctx: Context, place: Place) -> None:
+    """Raise `StepFailed` unless the running binary is the approved one."""
+    if mismatch := await other(ctx, place):
+        raise StepFailed(f"{mismatch} Find out what changed it, then run `pawl resume`.")
+
+
 async def from_image(ctx: Context, action: Action) -> None:
-    """Compare what a new machine runs: its image may hold another build. Raises `StepFailed`."""
+    """Raise `StepFailed` unless a new machine runs the approved binaries."""
     for place in action.installs(ctx.state):
 
-        async def why(place: Place = place) -> str:
+        async def mismatch(place: Place = place) -> str:
             return await other(ctx, place)
 
-        if reason := await ctx.asked(why, STARTS):
+        if reason := await ctx.asked(mismatch, STARTS):
             raise StepFailed(
-                f"{reason} Make the provider's image from the same files, or name their place in "
-                "`artifacts`, and make a new plan."
+                f"{reason} Build the machine image from the same files, or add their location to "
+                "`artifacts`, and create a new plan."
             )
 
 
 async def all_others(ctx: Context, behind: set[str]) -> list[str]:
-    """Return a sentence for each program that is not what the plan installed last.
+    """Return a message for each running binary that differs from the last one the plan installs.
 
-    `behind`: nodes that were left as they were.
+    The nodes in `behind` are skipped.
     """
     last: dict[tuple[str, str], Place] = {}
     for action in (s.action for s in ctx.plan.steps):
@@ -93,6 +98,5 @@ async def all_others(ctx: Context, behind: set[str]) -> list[str]:
 
 
 async def _others(ctx: Context, places: list[Place]) -> list[str]:
-    """One after the other: hashing them all at once takes the processors that the API server on the
-    same host needs."""
+    """Hash one binary at a time, so that the host's API server is not starved of CPU."""
     return [reason for place in places if (reason := await other(ctx, place))]

@@ -1,4 +1,4 @@
-"""Waiting for a host that does not answer."""
+"""Wait for a host to become reachable."""
 
 from __future__ import annotations
 
@@ -7,42 +7,43 @@ from pawl.model.facts.cluster import ClusterState, Host
 from pawl.ports.observer import Part
 
 MOMENT = 5.0
-"""Seconds in which a host that does not answer may only have broken a connection."""
+"""For this long, an unreachable host is assumed to have only dropped a connection."""
 
 
 def silent(host: str, state: ClusterState) -> str:
-    """Return why there are no facts about the host; "" if there are."""
+    """Return why the host's state is unknown, or "" if it was read."""
     found = state.host(host)
     if found is None:
         return f"host {host} is not known."
-    return "" if found.reachable else f"host {host} does not answer over SSH."
+    return "" if found.reachable else f"host {host} is unreachable over SSH."
 
 
 async def reachable(
     ctx: Context, host: str, parts: frozenset[Part] = HOSTS, seconds: float | None = None
 ) -> Host:
-    """Wait for the host to answer; return its facts.
+    """Wait until the host is reachable, and return its state.
 
-    `seconds` defaults to `policy.recovery_timeout`; the host may be rebooting. Only `parts` are
-    read besides, because after a second fault the start of what is stopped restores quorum, and
-    that must not wait for other machines.
+    The run can be stopped during this wait, except in the first seconds: a dropped connection must
+    not leave a component stopped.
 
-    The run may be stopped while the host is silent, but not in the first moments: a broken
-    connection must not leave a component stopped.
+    Args:
+        parts: The other parts of the cluster state to read. By default there are none, because
+            restarting a stopped member may restore quorum and must not wait for other hosts.
+        seconds: The timeout. Defaults to `policy.recovery_timeout`, which allows for a reboot.
     """
     began = ctx.now()
 
-    def why(state: ClusterState) -> str:
+    def is_reachable(state: ClusterState) -> str:
         reason = silent(host, state)
         if reason and ctx.now() - began >= MOMENT:
             ctx.safe_point()
         return reason
 
-    patience = ctx.policy.recovery_timeout if seconds is None else seconds
+    timeout = ctx.policy.recovery_timeout if seconds is None else seconds
     try:
-        state = await ctx.until(why, host, seconds=patience, every=1.0, parts=parts)
-    except Late as late:
-        raise Late(f"{late} Bring it back, then: pawl resume.") from late
+        state = await ctx.until(is_reachable, host, seconds=timeout, every=1.0, parts=parts)
+    except Late as error:
+        raise Late(f"{error} Restore the host, then run `pawl resume`.") from error
     found = state.host(host)
     assert found is not None
     return found

@@ -29,5 +29,6 @@ async def require_restartable(ctx: Context, *names: str) -> None:
     waived = {(f.code, f.subject) for f in plan.findings if f.waived}
     if blockers := [f.sentence() for f in found if (f.code, f.subject) not in waived]:
         raise StepFailed(
-            f"{' '.join(blockers)} Nothing was stopped on {', '.join(names)}. Then: pawl resume."
+            f"{' '.join(blockers)} Nothing was stopped on {', '.join(names)}. After the fix, run "
+            "`pawl resume`."
         )

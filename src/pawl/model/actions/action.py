@@ -173,6 +173,10 @@ class Swap(Action, frozen=True, kw_only=True):
         """Return the version that is running, or None if the component does not respond."""
         raise NotImplementedError
 
+    def reports_other_version(self, state: ClusterState) -> bool:
+        """Return whether the running component reports a version other than the planned one."""
+        return self.runs(state) not in (None, self.target)
+
     def on(self, state: ClusterState) -> str:
         """Return the name of the host that runs the component."""
         return self.host

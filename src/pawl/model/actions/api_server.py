@@ -24,6 +24,15 @@ class RollApiServer(Swap, frozen=True, kw_only=True):
         server = state.api_server(self.host)
         return server.version if server else None
 
+    def reports_other_version(self, state: ClusterState) -> bool:
+        """Also compare the emulated version, which API servers report from 1.33."""
+        server = state.api_server(self.host)
+        if server is None or server.version is None:
+            return False
+        expected = Minor.parse(self.emulate or self.target)
+        reported = server.emulation_version
+        return server.version != self.target or bool(reported and Minor.parse(reported) != expected)
+
     def reached(self, state: ClusterState) -> bool | None:
         server = state.api_server(self.host)
         if server is None:

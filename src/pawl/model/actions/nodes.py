@@ -165,6 +165,10 @@ class SwapNode(Swap, frozen=True, kw_only=True, tag="swap-node"):
         node = state.node(self.node)
         return node.kubelet if node else None
 
+    def reports_other_version(self, state: ClusterState) -> bool:
+        """Return False, because the Node object shows the old version until the next report."""
+        return False
+
     def on(self, state: ClusterState) -> str:
         node = state.node(self.node)
         return (node.host if node else "") or self.node
