@@ -19,6 +19,7 @@ from pathlib import Path
 from _simapi import session_over_api
 from status import pod
 
+import pawl.steps
 from pawl.engine.runner import Runner
 from pawl.model.plan import Target
 from pawl.model.settings.policy import PolicyConfig, SoakConfig
@@ -67,6 +68,7 @@ async def asked(nodes: int, around: dict[str, list[bytes]]) -> tuple[int, int, i
         session, api = session_over_api(cluster, Path(directory), around)
         session.journal.save_plan(plan)
         runner = Runner(
+            executor=pawl.steps,
             tools=session, plan=plan, run="r", holder="bench", known_dead=lambda _: True,
             lock=cluster.lock,
         )  # fmt: skip

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
+import pawl.steps
 from pawl.engine.effects import Effect, EffectHook
 from pawl.engine.run_journal import Narrator
 from pawl.engine.runner import Runner, Stop
@@ -111,6 +112,7 @@ async def drive(
     session = session or cluster.session(holder)
     session.journal.save_plan(plan)
     runner = Runner(
+        executor=pawl.steps,
         tools=session,
         plan=plan,
         run=run,

@@ -7,6 +7,7 @@ from typing import Any
 
 import anyio
 
+import pawl.steps
 from pawl.app import own_plans, packs
 from pawl.app.cluster import Cluster
 from pawl.app.plan_verification import executable
@@ -58,6 +59,7 @@ async def drive(
         await packs.before(cluster, run, progress.says)
     stop = Stop()
     runner = Runner(
+        executor=pawl.steps,
         tools=cluster,
         plan=plan,
         run=run,

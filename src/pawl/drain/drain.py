@@ -19,6 +19,7 @@ from __future__ import annotations
 import random
 
 from pawl.drain.evicting import AT_ONCE, evict
+from pawl.drain.node_marks import keep_closed
 from pawl.drain.order import DrainOrder, WorkloadDrain, drain_order, workload_of
 from pawl.drain.provider_load import ProviderLoad
 from pawl.drain.releasing import surges, take_back
@@ -33,7 +34,6 @@ from pawl.moves.throttle import PodStart
 from pawl.ports.kube import Evicted, Pod, ReplicaStatus
 from pawl.ports.watch import Change, WatchedBudget, WatchedNode
 from pawl.report.drain_times import EVIDENCE, DrainTimes
-from pawl.steps.node_marks import keep_closed
 
 
 class Stalled(StepFailed):

@@ -4,30 +4,33 @@ from __future__ import annotations
 
 from functools import partial
 
-from pawl.engine import abort
 from pawl.engine.context import Context, Interrupted
+from pawl.engine.executor import StepExecutor
 from pawl.engine.leftovers import Leftovers
 from pawl.engine.one_run import OneRun
 from pawl.engine.run_journal import expired_approvals
 from pawl.engine.step_runner import ABORT, LEFT, StepRunner
 from pawl.engine.watchers import Watchers
-from pawl.model.actions import SwapNode
-from pawl.model.errors import ArtifactError, StepFailed, Unreachable
+from pawl.model.errors import NEXT_ACTION, ArtifactError, StepFailed, Unreachable
 from pawl.model.events import RunEnded
 from pawl.model.facts.cluster import ClusterState
 from pawl.planning.ways_back import ways
 from pawl.rules import dead_workers, run_view
 from pawl.rules.run_view import RunView
-from pawl.steps import nodes
-from pawl.steps.startup_failure import with_notes
 
 
 class Ending:
     """Ends one run. It runs in the steps' task group, so that its cleanup is fenced as well."""
 
     def __init__(
-        self, run: OneRun, steps: StepRunner, leftovers: Leftovers, watchers: Watchers
+        self,
+        run: OneRun,
+        executor: StepExecutor,
+        steps: StepRunner,
+        leftovers: Leftovers,
+        watchers: Watchers,
     ) -> None:
+        self._executor = executor
         self._plan, self._record, self._cluster = run.plan, run.record, run.cluster
         self._steps, self._leftovers, self._watchers = steps, leftovers, watchers
 
@@ -35,15 +38,16 @@ class Ending:
         """Restore components that are out of service, then journal and return the outcome."""
         if outcome != "done":
             ctx = self._steps.context(self._steps.aside(LEFT), self._cluster.state)
-            why = with_notes(why, *await self._leftovers.leave_none(ctx))
+            why = _with_notes(why, *await self._leftovers.leave_none(ctx))
             if outcome == "failed":
-                why = with_notes(why, *await self._uncordon_unchanged_nodes(ctx))
+                notes = await self._executor.uncordon_unchanged_nodes(ctx, self._record.view())
+                why = _with_notes(why, *notes)
             if outcome in ("failed", "paused") and not self._plan.goes_back:
-                why = with_notes(why, dead_workers.without(self._plan, self._cluster.state))
+                why = _with_notes(why, dead_workers.without(self._plan, self._cluster.state))
             if outcome not in run_view.ENDED and not self._plan.goes_back:
                 ctx.evidence(ways.EVIDENCE, ctx.way_back())
         if outcome != "aborted":
-            why = with_notes(why, *await self._machines_go_on(over=outcome == "done"))
+            why = _with_notes(why, *await self._machines_go_on(over=outcome == "done"))
         self._watchers.finish()
         digest = self._plan.digest
         if outcome in run_view.ENDED and digest in dict(self._record.view().approvals):
@@ -52,30 +56,13 @@ class Ending:
         self._record.append(ended)
         return ended
 
-    async def _uncordon_unchanged_nodes(self, ctx: Context) -> list[str]:
-        """Uncordon nodes that still run their old kubelet after their step ran out of retries.
-
-        Returns a note for each node that could not be uncordoned.
-        """
-        view, notes = self._record.view(), []
-        for step in self._plan.steps:
-            action, progress = step.action, view.step(step.id)
-            if not isinstance(action, SwapNode) or not progress.attempts or progress.done:
-                continue
-            try:
-                host = action.on(ctx.state)
-                state = await ctx.look(host, parts=frozenset())
-                if action.node not in view.quarantined and nodes.is_unchanged(action, state):
-                    await nodes.give_back(ctx, action.node)
-            except (StepFailed, Unreachable) as error:
-                notes.append(f"Node {action.node} may still be cordoned: {error}")
-        return notes
-
     async def _machines_go_on(self, *, over: bool) -> list[str]:
         """Resume the machine provider's suspended processes. A failure is returned as a note."""
         try:
             return await self._steps.insist(
-                self._steps.aside(LEFT), self._cluster.state, partial(abort.machines, over=over)
+                self._steps.aside(LEFT),
+                self._cluster.state,
+                partial(self._executor.resume_provider, run_ended=over),
             )
         except (StepFailed, Unreachable) as error:
             return [f"Could not resume the machine provider's suspended processes: {error}"]
@@ -89,7 +76,7 @@ class Ending:
         notes: list[str] = []
 
         async def revert(ctx: Context) -> str:
-            return await abort.revert_all(ctx, self._plan, view, notes)
+            return await self._executor.revert_all(ctx, self._plan, view, notes)
 
         try:
             why = f"{why} {await self._steps.insist(step, state, revert)}"
@@ -105,3 +92,11 @@ class Ending:
                 "interrupted", f"{summary} Some changes were not reverted: {stop}"
             )
         return await self.end("aborted", why)
+
+
+def _with_notes(message: str, *notes: str) -> str:
+    """Add each note to a run's final message as a line. A next action remains the last line."""
+    report, marker, action = message.rpartition(NEXT_ACTION)
+    if not marker:
+        return "\n".join(filter(None, (message, *notes)))
+    return "\n".join(filter(None, (report, *notes))) + marker + action

@@ -14,42 +14,29 @@ between a stop and a start, be interrupted while stopping static pods, or lose i
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
-from typing import NamedTuple
 
 from pawl.engine.context import Context
+from pawl.engine.executor import Out, StepExecutor
 from pawl.engine.guard import Guard
 from pawl.model.actions.action import Swap
-from pawl.model.errors import Fenced, StepFailed, Unreachable
+from pawl.model.errors import Fenced
 from pawl.model.facts import stacked
 from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan
 from pawl.model.settings.layout import COMPONENTS
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.rules.run_view import RunView
-from pawl.steps import api_server, etcd_health, startup_failure
 
-
-class Out(NamedTuple):
-    """A component that is stopped, or an API server that is drained.
-
-    `version` is the version that ran before the stop, or "" for a drained API server. `by`
-    describes the responsible process.
-    """
-
-    host: str
-    component: str
-    version: str
-    by: str = "another pawl"
-
-    def __str__(self) -> str:
-        return f"{self.component} on {self.host}"
+API_SERVER = "kube-apiserver"
 
 
 class Leftovers:
     """Restores the components that the hosts have reported as out of service."""
 
-    def __init__(self, guard: Guard, plan: Plan, balancer: LoadBalancerConfig | None) -> None:
+    def __init__(
+        self, guard: Guard, plan: Plan, balancer: LoadBalancerConfig | None, executor: StepExecutor
+    ) -> None:
+        self._executor = executor
         self._guard = guard
         self._balancer_host = balancer.host if balancer else ""
         self._plan = plan
@@ -77,7 +64,7 @@ class Leftovers:
     async def put_back(self, ctx: Context, out: Sequence[Out]) -> None:
         """Try once to restore each component. Failures are retried when the run ends."""
         self._tried.update(out)
-        for note in await _put_back(ctx, out):
+        for note in await self._executor.restore_components(ctx, out):
             ctx.waiting(note)
 
     async def leave_none(self, ctx: Context) -> list[str]:
@@ -90,9 +77,9 @@ class Leftovers:
             await self._guard.claim(list(self._guard.left))
         # One host may be wrong about the epoch. The other hosts check it independently.
         except Fenced:
-            await _put_back(ctx, self._found(ctx.state, own=True))
+            await self._executor.restore_components(ctx, self._found(ctx.state, own=True))
             raise
-        return await _put_back(ctx, self._found(ctx.state, own=True))
+        return await self._executor.restore_components(ctx, self._found(ctx.state, own=True))
 
     def _found(self, state: ClusterState, *, own: bool = False) -> list[Out]:
         """Return the components that are out of service, in the order in which to restore them.
@@ -118,8 +105,8 @@ class Leftovers:
                 server_host = servers.get(record.name) if record.what == "drained" else None
                 # Other hosts are not trusted to report a drain.
                 if server_host and host in (server_host, self._balancer_host):
-                    drained = Out(server_host, api_server.COMPONENT, "", by)
-                    outages.setdefault((server_host, api_server.COMPONENT), drained)
+                    drained = Out(server_host, API_SERVER, "", by)
+                    outages.setdefault((server_host, API_SERVER), drained)
         return sorted(outages.values(), key=order)
 
 
@@ -152,59 +139,3 @@ def _planned(it: Out, plan: Plan, view: RunView, state: ClusterState) -> bool:
     if first is None or first.component != it.component or first.place not in names:
         return False
     return bool(it.version) and first.source != it.version
-
-
-async def _put_back(ctx: Context, out: Sequence[Out]) -> list[str]:
-    """Restart the stopped components and re-enable the drained ones; return one sentence for each.
-
-    A failure for one component does not prevent the others from being restored.
-    """
-    notes: dict[Out, str] = {}
-    same_cause: dict[tuple[str, str], list[Out]] = {}
-    for outage in out:
-        ctx.waiting(f"Restoring {outage}, which was left out of service by {outage.by}.")
-        try:
-            if outage.component == "etcd" and outage.version:
-                found = (await ctx.look(outage.host)).host(outage.host)
-                if mismatch := etcd_health.other_disk(ctx, found):
-                    raise StepFailed(
-                        f"the host has {mismatch}, and starting a voting member without its Raft "
-                        "log is unsafe."
-                    )
-            if outage.version:
-                async with ctx.effect("revive", f"{outage.host}/{outage.component}") as epoch:
-                    revive = partial(ctx.tools.runtime.revive, outage.host, outage.component, epoch)
-                    await startup_failure.unless_crashing(
-                        ctx, outage.host, outage.component, revive
-                    )
-        except (StepFailed, Unreachable) as error:
-            # A kubelet that is down keeps all its static pods down. Report that once.
-            failed = same_cause.setdefault(
-                (outage.host, str(error).replace(outage.component, "")), []
-            )
-            failed.append(outage)
-            names = ", ".join(each.component for each in failed)
-            subject = f"{names} on {outage.host} {'was' if len(failed) == 1 else 'were'}"
-            notes |= dict.fromkeys(failed, "")
-            notes[outage] = f"{subject} left stopped by {outage.by}, and cannot be started: {error}"
-    for outage in out:
-        if outage in notes:
-            continue
-        outcome = f"runs {outage.version} again" if outage.version else "is in use again"
-        notes[outage] = f"{outage} was left out of service by {outage.by}, and {outcome}."
-        try:
-            await _serves(ctx, outage)
-        except (StepFailed, Unreachable) as error:
-            notes[outage] = (
-                f"{outage} was left out of service by {outage.by}, and is still unhealthy: {error}"
-            )
-    return [sentence for sentence in notes.values() if sentence]
-
-
-async def _serves(ctx: Context, it: Out) -> None:
-    if it.component == "etcd":
-        seconds = ctx.timeouts.member_healthy
-        condition = partial(etcd_health.not_healthy, it.host)
-        await ctx.until(condition, it.host, seconds=seconds, parts=etcd_health.ETCD)
-    elif it.component == api_server.COMPONENT:
-        await api_server.enter_balancer(ctx, it.host)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
-
 from pawl.engine.guard import Guard
 from pawl.model.events import (
     AnyEvent,
@@ -15,18 +13,12 @@ from pawl.model.events import (
     Waiting,
 )
 from pawl.ports.clock import Clock
-from pawl.ports.journal import Journal
+from pawl.ports.journal import Journal, Stamp
 from pawl.rules import run_view
 from pawl.rules.run_view import RunView
 
 APPROVALS = ""
 """The journal stream for approvals, which refer to a plan and are given before a run exists."""
-
-
-class Stamp(TypedDict):
-    at: float
-    run: str
-    epoch: int
 
 
 class Narrator:

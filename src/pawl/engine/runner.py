@@ -24,6 +24,7 @@ from pawl.engine.cluster_view import ClusterView
 from pawl.engine.concurrent import innermost
 from pawl.engine.effects import EffectHook, Effects, NoHook
 from pawl.engine.ending import Ending
+from pawl.engine.executor import StepExecutor
 from pawl.engine.guard import Guard
 from pawl.engine.host_outages import HostOutages
 from pawl.engine.leftovers import Leftovers
@@ -41,7 +42,6 @@ from pawl.ports.lock import LocalLock, LockNote
 from pawl.rules import run_view
 from pawl.rules.decide import Done, Halt, Start, Wait, decide, finished
 from pawl.rules.run_view import RunView
-from pawl.steps import gates
 
 T = TypeVar("T")
 TICK = 1.0
@@ -73,6 +73,7 @@ class Runner:
         self,
         *,
         tools: Tools,
+        executor: StepExecutor,
         plan: Plan,
         run: str,
         holder: str,
@@ -84,14 +85,14 @@ class Runner:
         wait_for_approval: bool = True,
     ) -> None:
         self._plan, self._tools = plan, tools
-        self._lock = lock
+        self._executor, self._lock = executor, lock
         self._stop = stop or Stop()
         self._wait_for_approval = wait_for_approval
         self._guard = Guard(tools.lease, tools.hosts, tools.clock, holder, known_dead)
         self._record = RunJournal(
             tools.journal, tools.clock, self._guard, run, narrator or Narrator()
         )
-        self._leftovers = Leftovers(self._guard, plan, tools.config.load_balancer)
+        self._leftovers = Leftovers(self._guard, plan, tools.config.load_balancer, executor)
         self._live = Live()
         self._cluster = ClusterView(tools.observer, self._live, HostOutages(self._record))
         self._run = OneRun(
@@ -120,7 +121,9 @@ class Runner:
     async def _with_lock(self, previous: LockNote) -> RunEnded:
         state = await self._cluster.read_fully()
         run_state = self._record.view()
-        if clock_errors := gates.clocks(self._plan, run_state, state, self._tools.config):
+        if clock_errors := self._executor.clock_blockers(
+            self._plan, run_state, state, self._tools.config
+        ):
             raise Refused(clock_errors)
         host_epochs = {h.name: h.epoch for h in state.hosts if h.reachable}
         for error in await self._guard.take(host_epochs, run_state.epoch, previous, self._tell):
@@ -170,9 +173,8 @@ class Runner:
             async with anyio.create_task_group() as group:
                 group.start_soon(self._guard.keep)
                 watchers = Watchers(group, self._run)
-                result = await act(
-                    StepRunner(group, self._run, watchers, self._stop.asked), watchers
-                )
+                steps = StepRunner(group, self._run, self._executor, watchers, self._stop.asked)
+                result = await act(steps, watchers)
                 group.cancel_scope.cancel()
         except BaseExceptionGroup as errors:
             raise innermost(errors) from errors
@@ -189,7 +191,7 @@ class Runner:
         self._record.narrator.event(Waiting(step="", why=why, **self._record.stamp()))
 
     async def _loop(self, state: ClusterState, steps: StepRunner, watchers: Watchers) -> RunEnded:
-        ending = Ending(self._run, steps, self._leftovers, watchers)
+        ending = Ending(self._run, self._executor, steps, self._leftovers, watchers)
         # A component may have been stopped after the last observation.
         if hosts := self._leftovers.hosts:
             state = await self._tools.observer.refresh(state, *hosts)

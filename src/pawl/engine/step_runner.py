@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import traceback
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 
 import anyio
@@ -21,6 +22,7 @@ from anyio.abc import TaskGroup
 
 from pawl.drain.shared_state import DrainState
 from pawl.engine.context import Context, Interrupted
+from pawl.engine.executor import StepExecutor
 from pawl.engine.one_run import OneRun
 from pawl.engine.watchers import Watchers
 from pawl.gates.gate_watch import with_addresses
@@ -42,7 +44,6 @@ from pawl.rules import hours, invariants
 from pawl.rules.decide import Start
 from pawl.rules.predict import UPLOADS
 from pawl.rules.run_view import RunView
-from pawl.steps import perform
 
 T = TypeVar("T")
 LOOK_AGAIN = 6
@@ -61,8 +62,14 @@ class StepRunner:
     """Executes the steps of one run as tasks of `group`."""
 
     def __init__(
-        self, group: TaskGroup, run: OneRun, watchers: Watchers, stop: Callable[[], str]
+        self,
+        group: TaskGroup,
+        run: OneRun,
+        executor: StepExecutor,
+        watchers: Watchers,
+        stop: Callable[[], str],
     ) -> None:
+        self._executor = executor
         self._group, self._run, self._watchers, self._stop = group, run, watchers, stop
         self._plan, self._tools, self._record = run.plan, run.tools, run.record
         self._live, self._cluster = run.live, run.cluster
@@ -149,7 +156,7 @@ class StepRunner:
             if fresh:
                 self._assert_invariants(step, state)
             with scope:  # A canceled step stays in progress.
-                note = await self.insist(step, state, lambda ctx: perform(step.action, ctx))
+                note = await self.insist(step, state, partial(self._executor.perform, step.action))
                 self._record.append(StepDone(step=step.id, note=note, **self._record.stamp()))
         except Interrupted:
             return  # The step stays in progress, and starts again when the run resumes.

@@ -20,7 +20,6 @@ import anyio
 import anyio.to_thread
 import msgspec
 
-from pawl.engine.run_journal import RunJournal
 from pawl.gates.measurements import Measured, Measurer, Situation
 from pawl.measure.judge import judge
 from pawl.measure.reading import Judgement, Reading, sum_up
@@ -35,6 +34,7 @@ from pawl.model.settings.policy import GatesConfig
 from pawl.model.version import Version
 from pawl.planning.ways_back import ways
 from pawl.ports.clock import Clock
+from pawl.ports.journal import RunLog
 from pawl.rules.run_view import GATES, RunView
 from pawl.rules.versions import version_of
 
@@ -75,7 +75,7 @@ class GateWatch:
         self,
         gating: Gating,
         plan: Plan,
-        record: RunJournal,
+        record: RunLog,
         clock: Clock,
         policy: GatesConfig,
         state: Callable[[], ClusterState],

@@ -26,6 +26,8 @@ from pawl.model.text import plain
 
 PASSWORD = re.compile(r"(?<=://)[^\s`/?#]*:[^\s`]*(?=@)|(?<=password=)[^&\s`]+")
 """Matches the credentials in a URL: "user:password", or the value of a password parameter."""
+NEXT_ACTION = "\nNext: "
+"""Starts the last line of an error message, which gives the operator's next action."""
 
 
 class PawlError(Exception):

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import Protocol, TypedDict
 
 from pawl.model.events import AnyEvent, Evidence
 from pawl.model.plan import Plan
+from pawl.rules.run_view import RunView
 
 
 class OwnPlans(Protocol):
@@ -70,3 +71,21 @@ class Journal(Protocol):
     def plans(self) -> tuple[str, ...]:
         """Return the digests of all plans, newest first."""
         ...
+
+
+class Stamp(TypedDict):
+    """The fields that every event of a run carries."""
+
+    at: float
+    run: str
+    epoch: int
+
+
+class RunLog(Protocol):
+    """The journal of one run, for the monitors that write to it."""
+
+    def stamp(self) -> Stamp: ...
+
+    def append(self, event: AnyEvent) -> None: ...
+
+    def view(self) -> RunView: ...

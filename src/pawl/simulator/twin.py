@@ -11,6 +11,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+import pawl.steps
 from pawl.engine.runner import Runner
 from pawl.model.binaries import Binaries, Place, approved
 from pawl.model.events import Approved, RunEnded
@@ -127,6 +128,7 @@ def rehearse(
             given = Approved(at=EPOCH, run=RUN, digest=plan.digest, name=name, by=RUN)
             cluster.journal.append(given)
         runner = Runner(
+            executor=pawl.steps,
             tools=cluster.session("rehearsal"),
             plan=plan,
             run=RUN,

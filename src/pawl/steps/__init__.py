@@ -1,7 +1,7 @@
 """The executors of the steps, with one module per subject as in `pawl.model.actions`.
 
 Each executor observes, acts and verifies, and can be run again after a crash at any point.
-`perform` is the only entry point. Importing a module registers its executors.
+Importing a module registers its executors. This package is the engine's `StepExecutor`.
 """
 
 from __future__ import annotations
@@ -17,11 +17,20 @@ from pawl.steps import (  # noqa: F401
     etcd_cluster,
     etcd_replace,
     etcd_swap,
-    gates,
     kubeadm,
     nodes,
     staging,
 )
+from pawl.steps.abort import resume_provider, revert_all
 from pawl.steps.executors import perform
+from pawl.steps.gates import clock_blockers
+from pawl.steps.recovery import restore_components, uncordon_unchanged_nodes
 
-__all__ = ["perform"]
+__all__ = [
+    "clock_blockers",
+    "perform",
+    "restore_components",
+    "resume_provider",
+    "revert_all",
+    "uncordon_unchanged_nodes",
+]

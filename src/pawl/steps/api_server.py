@@ -14,6 +14,7 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import partial
 
+from pawl.drain.node_marks import once
 from pawl.engine.context import Context, Interrupted, Late, Why
 from pawl.model.actions import FinishEmulation, SwapApiServer
 from pawl.model.actions.api_server import RollApiServer
@@ -28,7 +29,6 @@ from pawl.ports.observer import Part
 from pawl.rules import drift
 from pawl.steps import component
 from pawl.steps.executors import performs
-from pawl.steps.node_marks import once
 from pawl.steps.reachability import reachable
 
 COMPONENT = "kube-apiserver"

@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
+from pawl.drain.node_marks import NODES
 from pawl.engine.concurrent import gather
 from pawl.engine.context import Context, Late
 from pawl.model.actions import SwapControlPlaneNode
@@ -28,7 +29,6 @@ from pawl.steps import (
     startup,
 )
 from pawl.steps.executors import performs
-from pawl.steps.node_marks import NODES
 from pawl.steps.reachability import reachable
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from pawl.drain.node_marks import nodes_now
 from pawl.engine.context import HOSTS, Context, Late
 from pawl.model.actions import SwapController, SwapKubeProxy
 from pawl.model.errors import StepFailed
@@ -19,7 +20,6 @@ from pawl.model.facts.cluster import ClusterState, Node
 from pawl.model.facts.lease_identity import is_of, names_of
 from pawl.steps import component
 from pawl.steps.executors import performs
-from pawl.steps.node_marks import nodes_now
 from pawl.steps.reachability import reachable
 
 CONTROLLER_SECONDS = 60.0

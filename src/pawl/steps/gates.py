@@ -85,7 +85,7 @@ async def preflight(action: Preflight, ctx: Context) -> str:
     return note
 
 
-def clocks(plan: Plan, view: RunView, state: ClusterState, config: Config) -> list[str]:
+def clock_blockers(plan: Plan, view: RunView, state: ClusterState, config: Config) -> list[str]:
     """Return the clock errors that would fail the preflight step, if that step is still pending.
 
     This runs before the Lease is acquired, so that a run that cannot start does not take over from

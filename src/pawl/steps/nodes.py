@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 
 from pawl.drain.drain import Stalled, accepted_bare, drain
+from pawl.drain.node_marks import NODES, nodes_now
 from pawl.engine import own_marks
 from pawl.engine.context import Context, Interrupted, Late
 from pawl.model.actions import AddNode, CloseNodes, OpenNodes, RetireNode, SwapNode
@@ -27,7 +28,6 @@ from pawl.steps import component, kubelet_restart, programs, startup
 from pawl.steps.daemonsets import daemons_ready
 from pawl.steps.etcd_replace import claim, provider
 from pawl.steps.executors import performs
-from pawl.steps.node_marks import NODES, nodes_now
 from pawl.steps.reachability import reachable
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from pawl.engine.concurrent import beside
 from pawl.engine.context import HOSTS, Context, Late
-from pawl.model.errors import StepFailed, Unreachable
+from pawl.model.errors import NEXT_ACTION, StepFailed, Unreachable
 from pawl.model.log_excerpt import relevant_lines
 
 CRASHES = 2
@@ -15,7 +15,6 @@ CRASHES = 2
 FIRST_CHECK_SECONDS = 5.0
 """A healthy static pod starts within this time, so a normal start causes no additional polls."""
 CHECK_SECONDS = 2.0
-NEXT_ACTION = "\nNext: "
 
 
 class StartFailed(Late):
@@ -55,14 +54,6 @@ async def diagnose(
         f"{summary}\nLast relevant lines of {source}:{excerpt}",
         f"fix the {culprit} error on {host}, then run `pawl resume`.",
     )
-
-
-def with_notes(message: str, *notes: str) -> str:
-    """Add each note to a run's final message as a line. A next action remains the last line."""
-    report, marker, action = message.rpartition(NEXT_ACTION)
-    if not marker:
-        return "\n".join(filter(None, (message, *notes)))
-    return "\n".join(filter(None, (report, *notes))) + marker + action
 
 
 async def unless_crashing(

@@ -19,17 +19,18 @@ from pawl.model.facts.cluster import ClusterState
 from pawl.model.plan import Plan, Step
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.rules.run_view import RunView
-from pawl.steps import api_server, component, nodes, perform
+from pawl.steps import api_server, component, nodes
+from pawl.steps.executors import perform
 
 HELD = ("nodes", "load balancer")
 """The sources that must be readable to find pawl's cordons and drained API servers."""
 
 
-async def revert_all(ctx: Context, plan: Plan, view: RunView, told: list[str]) -> str:
+async def revert_all(ctx: Context, plan: Plan, view: RunView, notes: list[str]) -> str:
     """Uncordon nodes, remove taints and return drained API servers to the load balancer.
 
     Args:
-        told: Receives one sentence per reverted change, so that the caller can report partial
+        notes: Receives one sentence per reverted change, so that the caller can report partial
             progress after an error.
 
     Returns:
@@ -46,7 +47,7 @@ async def revert_all(ctx: Context, plan: Plan, view: RunView, told: list[str]) -
         step = next((s for s in plan.steps if s.id == step_id), None)
         if step is not None and step.action.half_done(state):
             try:
-                told.append(await _finish(ctx, step))
+                notes.append(await _finish(ctx, step))
                 completed_hosts.add(step.action.host)
             except StepFailed as error:
                 first_error = first_error or error
@@ -54,30 +55,30 @@ async def revert_all(ctx: Context, plan: Plan, view: RunView, told: list[str]) -
     for node in state.nodes:
         if node.cordoned_by == ctx.owner or marks.leaving(node):
             await nodes.give_back(ctx, node.name)
-            told.append(f"Node {node.name} is schedulable again.")
+            notes.append(f"Node {node.name} is schedulable again.")
         if await nodes.reopen(ctx, node):
-            told.append(f"Removed pawl's taint from node {node.name}.")
-    told += await machines(ctx)
-    told += await releasing.take_back(ctx)
-    told += await temporary_changes.revert_changes(ctx, all_of_it=True)
+            notes.append(f"Removed pawl's taint from node {node.name}.")
+    notes += await resume_provider(ctx)
+    notes += await releasing.take_back(ctx)
+    notes += await temporary_changes.revert_changes(ctx, all_of_it=True)
     for host in _out_of_balancer(state):
         if host in {*view.drained, *completed_hosts}:
             await api_server.enter_balancer(ctx, host)
-            told.append(f"Returned API server {host} to the load balancer.")
+            notes.append(f"Returned API server {host} to the load balancer.")
         elif host in _hosts_of(plan):
-            told.append(f"API server {host} stays drained, because this run did not drain it.")
+            notes.append(f"API server {host} stays drained, because this run did not drain it.")
     if first_error is not None:
         raise first_error
-    return " ".join(told) or "There were no temporary changes to revert."
+    return " ".join(notes) or "There were no temporary changes to revert."
 
 
-async def machines(ctx: Context, *, over: bool = True) -> list[str]:
+async def resume_provider(ctx: Context, *, run_ended: bool = True) -> list[str]:
     """Resume the machine provider's processes that this run, or a killed run, suspended.
 
     The provider is also configured to create new machines with the versions that run now.
 
     Args:
-        over: Whether the run has ended, as opposed to being paused.
+        run_ended: Whether the run has ended, as opposed to being paused.
 
     Returns:
         One sentence per resumed process.
@@ -89,7 +90,9 @@ async def machines(ctx: Context, *, over: bool = True) -> list[str]:
         for component_name in ["kubelet" if "worker" in m.roles else "kube-apiserver"]
         if (release := ctx.state.installed(m.name, component_name).runs)
     }
-    suspended = await provider.held(running_versions, over=over) if provider is not None else ()
+    suspended = (
+        await provider.held(running_versions, over=run_ended) if provider is not None else ()
+    )
     if provider is None or not suspended:
         return []
     checksums = {
@@ -103,7 +106,7 @@ async def machines(ctx: Context, *, over: bool = True) -> list[str]:
         if m.name in running_versions
     }
     async with ctx.effect("give-back-machines", " ".join(suspended), on_host=False):
-        await provider.give_back(running_versions, over=over, checksums=checksums)
+        await provider.give_back(running_versions, over=run_ended, checksums=checksums)
     return [*suspended]
 
 

@@ -1,0 +1,54 @@
+"""The engine's interface to the code that performs steps. The package `pawl.steps` implements
+it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple, Protocol
+
+from pawl.engine.context import Context
+from pawl.model.actions.action import Action
+from pawl.model.facts.cluster import ClusterState
+from pawl.model.plan import Plan
+from pawl.model.settings.config import Config
+from pawl.rules.run_view import RunView
+
+
+class Out(NamedTuple):
+    """A component that is stopped, or an API server that is drained.
+
+    `version` is the version that ran before the stop, or "" for a drained API server. `by`
+    describes the responsible process.
+    """
+
+    host: str
+    component: str
+    version: str
+    by: str = "another pawl"
+
+    def __str__(self) -> str:
+        return f"{self.component} on {self.host}"
+
+
+class StepExecutor(Protocol):
+    """Everything that the engine does to a cluster. Each list holds messages for the operator."""
+
+    def clock_blockers(
+        self, plan: Plan, view: RunView, state: ClusterState, config: Config, /
+    ) -> list[str]:
+        """Return the clock errors that prevent the run from starting."""
+
+    async def perform(self, action: Action, ctx: Context, /) -> str:
+        """Execute an action, verify its end state, and return a note for the journal."""
+
+    async def restore_components(self, ctx: Context, outages: Sequence[Out], /) -> list[str]:
+        """Restart stopped components and re-enable drained API servers."""
+
+    async def uncordon_unchanged_nodes(self, ctx: Context, view: RunView, /) -> list[str]:
+        """Uncordon the nodes of failed steps that still run their old kubelet."""
+
+    async def resume_provider(self, ctx: Context, /, *, run_ended: bool) -> list[str]:
+        """Resume the machine provider's processes that a run has suspended."""
+
+    async def revert_all(self, ctx: Context, plan: Plan, view: RunView, notes: list[str], /) -> str:
+        """Revert all temporary changes of an aborted run, adding one note per change."""
