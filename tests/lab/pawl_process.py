@@ -148,9 +148,9 @@ class Pawl:
         self("approve", self.digest, *approve)
         return self.digest
 
-    def measured(self) -> Measured:
-        """What the prober has seen of the newest run, by its report."""
-        return msgspec.convert(self.json("report", ok=(0, 1, 3))["measured"], Measured)
+    def measured(self, *run: str) -> Measured:
+        """Return the prober's measurements of the given run, or else of the newest one."""
+        return msgspec.convert(self.json("report", *run, ok=(0, 1, 3))["measured"], Measured)
 
     def run(self, *words: str, ok: tuple[int, ...] = (0,)) -> str:
         """`pawl run` to its end; returns its last sentence (the reason of its end)."""

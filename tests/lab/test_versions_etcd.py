@@ -35,18 +35,17 @@ def test_etcd_3_4_rolls_back_one_member_and_upgrades_without_user_impact(
 
     pawl.plan("--etcd", NEW)
     first = swaps(pawl)[0]
-    run = PawlRun(pawl, hold=[f"after start {first}/"])
-    run.until_held()
+    run = PawlRun(pawl)
+    stop = run.until(lambda e: e["event"] == "effect-done" and e["effect"] == "stop")
     run.process.send_signal(signal.SIGINT)  # the run stops after this member
-    run.go()
     assert run.finish() == 130, run.said()
     assert cluster.etcd_versions() == all_old | {first: NEW}
-    assert_no_user_impact(pawl.measured())
     cluster.etcdctl(first, "put", "written-through-3.5", "yes")
 
     pawl("rollback", "--yes")
     assert cluster.etcd_versions() == all_old
     assert cluster.etcdctl(first, "get", "written-through-3.5", "--print-value-only") == "yes"
+    assert_no_user_impact(pawl.measured(str(stop["run"])))
     assert_no_user_impact(pawl.measured())
 
     pawl.plan("--etcd", NEW)
