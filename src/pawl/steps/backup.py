@@ -1,4 +1,4 @@
-"""Snapshots of etcd: saved, proven by a restore, fresh at each point of no return, and pruned."""
+"""Save, verify, refresh and prune etcd snapshots."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pawl.steps.executors import performs
 def directory_of(ctx: Context) -> Path:
     configured = ctx.tools.config.backup.directory
     if not configured:
-        raise StepFailed("pawl.yaml names no place for backups: set backup.directory.")
+        raise StepFailed("pawl.yaml does not configure a backup directory. Set backup.directory.")
     return (ctx.tools.path.parent / configured).resolve()
 
 
@@ -32,7 +32,7 @@ async def backup_etcd(action: BackupEtcd, ctx: Context) -> str:
 
 
 async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
-    """Save a snapshot and restore it for a proof; only then it counts as the backup of `step`."""
+    """Save a snapshot, verify it with a test restore, and record it as the backup of `step`."""
     directory = directory_of(ctx)
     state = await ctx.look(parts=etcd_health.ETCD)
     host = _source(state, action.host)
@@ -47,7 +47,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
         proof = await ctx.tools.hosts.restore_snapshot(
             host, snapshot.path, snapshot.revision, epoch, _tool_checksums(ctx)
         )
-    made = Backup(
+    record = Backup(
         step=step,
         path=str(snapshot.path),
         sha256=snapshot.sha256,
@@ -56,7 +56,7 @@ async def _back_up(action: BackupEtcd, ctx: Context, step: str) -> str:
         etcd=str(version or ""),
         proof=proof,
     )
-    ctx.evidence(backup.EVIDENCE, made)
+    ctx.evidence(backup.EVIDENCE, record)
     await _prune(ctx, directory)
     return f"{snapshot.path.name}: revision {snapshot.revision}, {snapshot.size} bytes. {proof}"
 
@@ -72,42 +72,43 @@ def _tool_checksums(ctx: Context) -> frozenset[str]:
 
 
 def _source(state: ClusterState, planned: str) -> str:
-    """Return the planned member; another healthy one when an interrupted step has left that one
-    down. All voters hold the same data, and a follower is asked before the leader."""
-    able = sorted((m for m in state.voters if m.healthy), key=lambda m: (m.leader, m.host))
-    if not able or any(m.host == planned for m in able):
+    """Return the planned member or, if it is down, another healthy one, preferably a follower."""
+    healthy = sorted((m for m in state.voters if m.healthy), key=lambda m: (m.leader, m.host))
+    if not healthy or any(m.host == planned for m in healthy):
         return planned
-    return able[0].host
+    return healthy[0].host
 
 
 async def renewed(ctx: Context) -> str:
-    """Make a new snapshot where that of the step before this one is older than `backup.max_age`;
-    return what was done, "" when it is fresh, or when there is no such step."""
+    """Take a new snapshot if the preceding step's is older than `backup.max_age`.
+
+    Returns a note about the new snapshot, or "" if none was needed.
+    """
     for step in ctx.plan.steps:
         if isinstance(step.action, BackupEtcd) and step.id in ctx.step.after:
-            mine = [k for k in await _there(ctx) if (k.run, k.backup.step) == (ctx.run, step.id)]
-            age = ctx.tools.clock.now() - mine[-1].at if mine else float("inf")
+            own = [k for k in await _there(ctx) if (k.run, k.backup.step) == (ctx.run, step.id)]
+            age = ctx.tools.clock.now() - own[-1].at if own else float("inf")
             if not 0 <= age <= ctx.tools.config.backup.max_age:
-                made = await _back_up(step.action, ctx, step.id)
-                return f"Its snapshot was too old, so there is a new one: {made}"
+                note = await _back_up(step.action, ctx, step.id)
+                return f"Its snapshot was too old, so there is a new one: {note}"
     return ""
 
 
 async def _there(ctx: Context) -> list[Kept]:
-    """Return the backups of all runs whose files are still there."""
-    told = backup.kept(ctx.tools.journal.evidence(backup.EVIDENCE))
+    """Return the recorded backups of all runs whose files still exist."""
+    records = backup.kept(ctx.tools.journal.evidence(backup.EVIDENCE))
     etcd = ctx.tools.etcd
-    return [k for k in told if await etcd.saved(Path(k.backup.path), k.backup.size)]
+    return [k for k in records if await etcd.saved(Path(k.backup.path), k.backup.size)]
 
 
 async def _prune(ctx: Context, directory: Path) -> None:
-    """Delete what is outdated in `directory`, of what the journal says that this cluster made."""
-    there = [k for k in await _there(ctx) if Path(k.backup.path).parent == directory]
+    """Delete this cluster's expired backups in `directory`."""
+    existing = [k for k in await _there(ctx) if Path(k.backup.path).parent == directory]
     journal = ctx.tools.journal
     open_runs = {
         run
-        for run in {k.run for k in there}
+        for run in {k.run for k in existing}
         if run_view.fold(journal.events(run)).outcome not in run_view.ENDED
     }
-    for old in backup.outdated(there, ctx.tools.config.backup.keep, open_runs):
+    for old in backup.outdated(existing, ctx.tools.config.backup.keep, open_runs):
         await ctx.tools.etcd.discard(Path(old.backup.path), old.backup.sha256)

@@ -1,7 +1,7 @@
-"""What must be true of etcd before a member stops, and after it came back.
+"""The checks before an etcd member stops and after it restarts.
 
-Numbers are from the field (docs/safety.md): quorum has stood for 2 s; a transferee may lag
-by 100 entries; a move of the leadership that is not done after 5 s was lost.
+docs/safety.md gives the sources of the limits: quorum must have held for 2 seconds, a new leader
+may lag by 100 entries, and a leadership transfer has failed if it takes over 5 seconds.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ MOVE_SECONDS = 5.0
 TRANSFER_LAG = 100
 CAUGHT_UP_LAG = 100
 ETCD: frozenset[Part] = frozenset({"etcd"})
-"""What a look at etcd's own state reads."""
+"""The part of the cluster state that contains etcd's member status."""
 
 
 async def members_now(ctx: Context) -> ClusterState:
-    """Read etcd again; raise `Unreachable` if no member list came back.
+    """Read etcd's state again, and raise `Unreachable` if there is no member list.
 
-    Without quorum there is no member list, and an empty one must not pass for "no members".
+    Without quorum the list is empty, which must not be mistaken for a cluster without members.
     """
     state = await ctx.look(parts=ETCD)
     if not state.members:
@@ -35,7 +35,7 @@ async def members_now(ctx: Context) -> ClusterState:
 
 
 def lag(member: EtcdMember, state: ClusterState) -> int:
-    """Return how many entries the member has yet to apply, as far as the leader tells."""
+    """Return the number of the leader's Raft entries that the member has not applied yet."""
     leader = state.leader
     return max(0, leader.raft_index - member.applied_index) if leader else 0
 
@@ -46,8 +46,11 @@ def not_healthy(host: str, state: ClusterState) -> str:
 
 
 def other_disk(ctx: Context, found: Host | None) -> str:
-    """Return "another data disk" or "an empty data disk" where the host has not the data that the
-    plan knows of its member; "" where it has, or nobody can tell."""
+    """Return "another data disk" or "an empty data disk" if the host's disk differs from the
+    plan's.
+
+    Returns "" if the disk matches or is unknown.
+    """
     expected = ctx.plan.source.disks.get(found.name, "") if found else ""
     if not expected or found is None or found.etcd_data in (None, expected):
         return ""
@@ -55,7 +58,7 @@ def other_disk(ctx: Context, found: Host | None) -> str:
 
 
 def _needed(host: str, limit: int, state: ClusterState) -> str:
-    """Return why the member must not be stopped, whoever leads; "" if it may be."""
+    """Return why stopping the member is unsafe regardless of leadership, or ""."""
     if reason := quorum.why_not_stop(state, host):
         return reason
     slow = [m.name for m in state.voters if m.host != host and lag(m, state) > limit]
@@ -67,9 +70,9 @@ def _needed(host: str, limit: int, state: ClusterState) -> str:
 
 
 def must_run(host: str, limit: int, state: ClusterState) -> str:
-    """Return why the member must not be stopped in this state; "" if it may be.
+    """Return why the member cannot be stopped now, or "".
 
-    `limit`: entries that another member may be behind.
+    `limit` is the number of Raft entries by which another member may lag.
     """
     member = state.member(host)
     if member is not None and member.leader and len(state.voters) > 1:
@@ -78,7 +81,7 @@ def must_run(host: str, limit: int, state: ClusterState) -> str:
 
 
 async def before_stop(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
-    """Return only when this member may be stopped now, and is not the leader."""
+    """Wait until this member can be stopped safely, and move leadership away from it."""
     limit = ctx.policy.limits.etcd_lag_entries
     while True:
         await ctx.until_stable(
@@ -94,11 +97,13 @@ async def before_stop(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> 
 
 
 async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()) -> None:
-    """Move the leadership away from this member, if it leads, to one that can take over.
+    """Transfer leadership away from this member, if it is the leader.
 
-    A transferee that cannot take over stalls every writer for 7 s, so it must be healthy and caught
-    up, and preferably run the newer binary. If there is none, or the leadership stays, a slow disk
-    may be the cause: `Temporary`.
+    A failed transfer stalls all writes for 7 seconds, so the new leader must be healthy and up to
+    date. Members in `prefer`, which run the newer binary, are tried first.
+
+    Raises:
+        Temporary: No member qualifies, or two transfers failed. A slow disk is a common cause.
     """
     tried: list[str] = []
     for _ in range(2):
@@ -120,10 +125,10 @@ async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()
             except (Temporary, Unreachable) as error:
                 ctx.waiting(f"leadership did not move to {transferee.host}: {error}")
 
-        def moved(now: ClusterState) -> str:
-            if now.leader is None:
+        def moved(current: ClusterState) -> str:
+            if current.leader is None:
                 return "etcd has no leader."
-            return "" if now.leader.host != host else f"etcd member {host} still leads."
+            return "" if current.leader.host != host else f"etcd member {host} still leads."
 
         try:
             await ctx.until(moved, seconds=MOVE_SECONDS, parts=ETCD)
@@ -131,8 +136,8 @@ async def leave_leadership(ctx: Context, host: str, prefer: tuple[str, ...] = ()
         except Late:
             continue
     raise Temporary(
-        f"etcd member {host} kept the leadership although it was moved twice{_besides(tried)}: a "
-        "leader is not stopped. The members' logs tell why.",
+        f"etcd member {host} is still the leader after two transfers{_besides(tried)}, and pawl "
+        "does not stop a leader. Check the members' logs.",
         MOVE_SECONDS,
     )
 
@@ -144,40 +149,45 @@ def _besides(tried: list[str]) -> str:
 def _transferee(
     state: ClusterState, away: str, prefer: tuple[str, ...], tried: list[str]
 ) -> EtcdMember | None:
-    able = [
+    candidates = [
         m
         for m in state.voters
         if m.host != away and m.healthy and m.host not in tried and lag(m, state) < TRANSFER_LAG
     ]
     order = {host: i for i, host in enumerate(prefer)}
-    return min(able, key=lambda m: (order.get(m.host, len(order)), m.host), default=None)
+    return min(candidates, key=lambda m: (order.get(m.host, len(order)), m.host), default=None)
 
 
 def same_member(ctx: Context, host: str, state: ClusterState) -> None:
-    """Raise `Unclassifiable` unless the member is the one that the plan knows."""
+    """Raise `Unclassifiable` unless the member has the ID that the plan recorded."""
     expected = ctx.plan.source.members.get(host, "")
     member = state.member(host)
     if member is None:
-        raise Unclassifiable(f"etcd has no member on {host} any more: look at `member list`.")
+        raise Unclassifiable(f"etcd no longer has a member on {host}. Check `etcdctl member list`.")
     if expected and member.member_id != expected:
         raise Unclassifiable(
             f"etcd member {host} came back with the id {member.member_id}, not {expected}: it has "
-            "lost its data or joined anew. Nothing more is touched; look at it."
+            "lost its data or rejoined the cluster. pawl makes no further changes."
         )
 
 
 async def caught_up(ctx: Context, host: str) -> None:
-    """Wait until the member has caught up with the leader, and compare its data with that of one
-    other member, a follower if there is one: a third would be held up for nothing."""
+    """Wait until the member has caught up with the leader, then compare its data with one peer's.
 
-    def why(state: ClusterState) -> str:
+    The peer is a follower if possible. Other members are not queried, because hashing blocks
+    writes.
+    """
+
+    def is_caught_up(state: ClusterState) -> str:
         member = state.member(host)
         if member is None or not member.healthy:
             return not_healthy(host, state)
         behind = lag(member, state)
         return "" if behind < CAUGHT_UP_LAG else f"etcd member {host} is {behind} entries behind."
 
-    state = await ctx.until(why, seconds=ctx.timeouts.member_caught_up, parts=ETCD, safe=True)
+    state = await ctx.until(
+        is_caught_up, seconds=ctx.timeouts.member_caught_up, parts=ETCD, safe=True
+    )
     same_member(ctx, host, state)
     others = [m for m in state.voters if m.healthy and m.host != host]
     if others:
@@ -186,26 +196,26 @@ async def caught_up(ctx: Context, host: str) -> None:
 
 
 async def equal_hashes(ctx: Context, of: Collection[str] = (), *, only_ready: bool = False) -> None:
-    """Compare the data (HashKV) of the members on these hosts, or of all; with `only_ready` only
-    where that holds up no request (see `Etcd.hashes`).
+    """Compare the HashKV values of the members on these hosts, or of all members.
 
-    A difference is checked again, because a compaction in between changes the hashes.
+    A difference is checked again, because a concurrent compaction changes the hashes. With
+    `only_ready`, only cached hashes are compared (see `Etcd.hashes`).
     """
     for attempt in (1, 2, 3):
         hashes = await ctx.tools.etcd.hashes(of, only_ready=only_ready)
         if not hashes and only_ready:
             return
         if len(hashes) < max(1, len(of)):
-            raise Temporary("not every etcd member gave its hash.", 1.0)
+            raise Temporary("not every etcd member returned its hash.", 1.0)
         if len({h.compact_revision for h in hashes}) == len({h.hash for h in hashes}) == 1:
             return
         if attempt < 3:
             await ctx.sleep(1.0)
     if len({h.compact_revision for h in hashes}) > 1:
         raise Temporary("etcd is being compacted, so hashes cannot be compared yet.", 5.0)
-    told = ", ".join(f"{h.host} {h.hash}" for h in hashes)
+    details = ", ".join(f"{h.host} {h.hash}" for h in hashes)
     raise Unclassifiable(
-        f"etcd members hold different data at revision {hashes[0].revision} ({told}): one is "
-        "corrupt. Nothing more is touched; keep its data directory as evidence and see "
+        f"etcd members hold different data at revision {hashes[0].revision} ({details}): one is "
+        "corrupt. pawl makes no further changes. Keep the data directories as evidence, and see "
         "https://etcd.io/docs/v3.6/op-guide/data_corruption/."
     )
