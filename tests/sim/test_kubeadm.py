@@ -561,7 +561,7 @@ async def test_an_order_that_came_late_is_given_again_and_nothing_else() -> None
     finish = [e.name for e in hook.effects if e.step.endswith("/finish/cp-3")]
     assert finish.count("drain-balancer") == 1
     told = [e.why for e in cluster.journal.entries if isinstance(e, Waiting)]
-    assert any("too long after the others were seen. Retrying." in why for why in told)
+    assert any("the safety check has expired. Retrying." in why for why in told)
 
 
 @virtual

@@ -1,4 +1,4 @@
-"""A plan as `pawl plan` makes it, with the sums of all that it installs or may go back to."""
+"""Plan an upgrade of a simulated cluster, including the checksums that `pawl plan` would pin."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from pawl.simulator.machine import release
 
 
 def pinned(state: ClusterState, target: Target, config: Config, **more: Any) -> Plan:
-    """`planner.plan` for a simulated cluster. Raises `Refused` as it does."""
+    """Call `planner.plan` with simulated checksums. Raises `Refused` in the same cases."""
     first = planner.plan(state, target, config, **more)
-    wanted = {(p.component, p.version) for s in first.steps for p in s.action.installs(state)}
-    rows = [Binaries(component=c, version=v, files=release(c, v)) for c, v in sorted(wanted)]
+    releases = {(p.component, p.version) for s in first.steps for p in s.action.installs(state)}
+    rows = [Binaries(component=c, version=v, files=release(c, v)) for c, v in sorted(releases)]
     for host in state.hosts:
-        for it in host.installed:
+        for installed in host.installed:
             rows += [
-                Binaries(component=it.component, version=v, files=files, hosts=(host.name,))
-                for v, files in it.ready.items()
-                if (it.component, v) not in wanted and files
+                Binaries(component=installed.component, version=v, files=files, hosts=(host.name,))
+                for v, files in installed.ready.items()
+                if (installed.component, v) not in releases and files
             ]
     return planner.plan(state, target, config, **more, binaries=rows)

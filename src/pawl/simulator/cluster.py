@@ -1,4 +1,4 @@
-"""SimCluster: a world with machines in it, and sessions for the pawl processes that work on it."""
+"""Build a simulated cluster, and the sessions through which pawl processes access it."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from pawl.simulator.world import LOAD_BALANCER, Entry, World
 
 
 class SimLock:
-    """The lock file of one machine: shared by the pawl processes that would run there."""
+    """A simulated lock file, shared by the pawl processes on one workstation."""
 
     def __init__(self) -> None:
         self.held = False
@@ -66,7 +66,7 @@ class SimLock:
 
 
 class SimSession(NothingBreaks):
-    """`pawl.app.cluster.Cluster` of one process."""
+    """The simulated `pawl.app.cluster.Cluster` of one pawl process."""
 
     prober = None
     packers: tuple[PackRunner, ...] = ()
@@ -110,11 +110,11 @@ class SimSession(NothingBreaks):
         return nullcontext()
 
     def read_schedule(self) -> None:
-        """Keep the windows and freezes of `config`: there is no file."""
+        """Keep the schedule in `config`, because a simulation has no files to reload."""
 
 
 class SimCluster:
-    """Build one inside a running virtual loop. `session()` for each pawl process."""
+    """A simulated cluster. Create it inside a virtual loop, and call `session()` per process."""
 
     def __init__(
         self,
@@ -130,9 +130,14 @@ class SimCluster:
         stacked: bool = False,
         kubeadm: bool = False,
     ) -> None:
-        """`elections`: the seed of those that happen by themselves; None: there are none.
-        `stacked`: each control plane has a member of etcd, and no machine has one alone. `kubeadm`:
-        so too, all of it static pods of a kubelet, and kube-proxy is a DaemonSet."""
+        """Create a healthy cluster.
+
+        Args:
+            elections: The random seed for spontaneous etcd leader elections, or None to disable
+                them.
+            stacked: Run the etcd members on the control plane hosts.
+            kubeadm: Like `stacked`, with static pods and kube-proxy as a DaemonSet.
+        """
         stacked = stacked or kubeadm
         self._kubeadm = kubeadm
         self.world = World(kubeadm_config=kubernetes)
@@ -213,8 +218,11 @@ class SimCluster:
         self.world.hosts[name] = host
 
     def _run_as_pods(self, host: SimHost) -> None:
-        """Make static pods as kubeadm does: an API server asks the etcd member beside it alone, and
-        the kubelet and the controllers ask that API server."""
+        """Turn the host's components into static pods, as kubeadm does.
+
+        The API server uses only the local etcd member, and the kubelet and controllers use only the
+        local API server.
+        """
         host.pods = tuple(c for c in STATIC_PODS if c in host.units)
         own = f"https://{host.address}:6443"
         host.asks = dict.fromkeys(("kubelet", "kube-controller-manager", "kube-scheduler"), own)
@@ -247,8 +255,10 @@ class SimCluster:
         return SimSession(self.world, self.config, self.journal, self.lock, name)
 
     def copied(self) -> SimCluster:
-        """Return a cluster as this one is now, with a world and a journal of its own. What was to
-        happen in this world by itself stays here; elections go on in both."""
+        """Return an independent copy of the cluster and its journal.
+
+        Scheduled events are not copied, except that spontaneous elections continue.
+        """
         other = copy.deepcopy(self)
         other.world.forget()
         other.world.etcd.stalled.clear()

@@ -1,4 +1,4 @@
-"""What a simulated cluster shows to those who look for what an upgrade breaks: nothing."""
+"""Data sources for the compatibility checks that report no incompatibilities."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ASKED = ("kube-apiserver", "kubelet")
 
 
 class Content:
-    """`ScanSource` and `InventorySource` of a cluster in which nobody uses what goes away."""
+    """The `ScanSource` of a cluster that uses no removed APIs."""
 
     def __init__(self, release: str) -> None:
         self._release = release
@@ -38,7 +38,7 @@ class Dependents:
 
 
 class NothingBreaks:
-    """The part of `pawl.app.cluster.Cluster` that looks ask."""
+    """The part of `pawl.app.cluster.Cluster` that the compatibility checks use."""
 
     def __init__(self, world: World) -> None:
         self._world = world

@@ -1,4 +1,4 @@
-"""Simulated etcd: membership, leadership, cluster version, downgrade, and what it refuses."""
+"""Simulated etcd: membership, leadership, cluster version, downgrades and startup failures."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ if TYPE_CHECKING:
     from pawl.simulator.world import World
 
 MONITOR = 4.0
-"""Seconds of the servers' version monitor; measured 3.4–4.1 s from the last start."""
+"""The delay of etcd's version monitor, measured as 3.4 to 4.1 s after the last member starts."""
 ELECTED_EVERY = 40.0
-"""Seconds between two elections that nobody has asked for, on average. Far more than on a healthy
-cluster, so that each run meets some, at moments that no test has chosen."""
+"""The mean time in seconds between spontaneous elections. It is much shorter than in a healthy
+cluster, so that every run encounters some at unplanned moments."""
 ELECTION = 1.0
-"""Seconds of an election, in which no member answers a linearizable read: etcd's own timeout."""
+"""etcd's election timeout. No member serves linearizable reads during an election."""
 ENTRIES_PER_SECOND = 150
 
 
@@ -43,9 +43,9 @@ class SimEtcd:
     corrupt: set[str] = field(default_factory=set)
     lagging: dict[str, int] = field(default_factory=dict)
     stalled: set[str] = field(default_factory=set)
-    """Members whose disk stalls just now: no linearizable read is answered in time."""
+    """The members whose disk is stalled, so that their linearizable reads time out."""
     snapshots: dict[str, tuple[str, Minor]] = field(default_factory=dict)
-    """SHA-256 and cluster version of each snapshot, by its path on the operator's machine."""
+    """The SHA-256 checksum and cluster version of each snapshot, by its path on the workstation."""
     _advancing: bool = False
 
     def alive(self, host: str) -> bool:
@@ -61,10 +61,10 @@ class SimEtcd:
         return self.world.hosts[host].units["etcd"].version
 
     def refuses(self, host: SimHost) -> bool:
-        """Return whether the host's etcd cannot start.
+        """Return whether etcd on this host would fail to start.
 
-        An empty disk cannot join an existing cluster; an old binary refuses newer data, and a new
-        one refuses data more than a minor behind, and flags that it does not know.
+        It fails with an empty disk, with a binary that is older than the data, and with flags that
+        the binary has removed.
         """
         if host.name not in self.members or not host.disk_has_data:
             return True
@@ -77,14 +77,14 @@ class SimEtcd:
         return self.downgrade is not None and binary < self.downgrade
 
     def settle(self) -> None:
-        """Leadership and versions follow whoever is up."""
+        """Update the leader and the cluster version according to the running members."""
         if not self.members:
             return
         up = self.up()
         if self.leader not in up and self.has_quorum():
             self.lead(up[0])
-        everybody = len(up) == len(self.members)
-        if not everybody:
+        all_up = len(up) == len(self.members)
+        if not all_up:
             return
         lowest = min(Minor.parse(self.version(h)) for h in up)
         if self.downgrade is not None and all(
@@ -110,20 +110,20 @@ class SimEtcd:
         self.leader_changes += 1
 
     def elects_at_random(self, seed: int) -> None:
-        """From now on another member takes the leadership every now and then, by itself."""
-        chance = random.Random(seed)
+        """Schedule leader elections at random intervals from now on."""
+        generator = random.Random(seed)
 
         def elect() -> None:
             others = [h for h in self.up() if h != self.leader]
             if others and self.has_quorum():
                 self.world.briefly(ELECTION, self.stalled, *self.members)
-                self.lead(chance.choice(others))
-            again()
+                self.lead(generator.choice(others))
+            schedule()
 
-        def again() -> None:
-            self.world.later(chance.expovariate(1 / ELECTED_EVERY), elect)
+        def schedule() -> None:
+            self.world.later(generator.expovariate(1 / ELECTED_EVERY), elect)
 
-        again()
+        schedule()
 
     def enable_downgrade(self, minor: Minor) -> None:
         self.downgrade = self.cluster = minor
@@ -141,14 +141,15 @@ class SimEtcd:
         return 10_000 + int((self.world.now - 1_800_000_000.0) * ENTRIES_PER_SECOND)
 
     def applied(self, host: str) -> int:
-        """Return what the member has applied; after a restart it catches up ten times faster."""
+        """Return the member's applied index. A restarted member catches up at ten times the write
+        rate."""
         unit = self.world.hosts[host].units["etcd"]
         missed = self.lagging.get(host, 400)
         since = max(0.0, self.world.now - unit.ready_at)
         return self.index() - max(0, missed - int(since * ENTRIES_PER_SECOND * 10))
 
     def restore(self, path: str) -> None:
-        """Every member has the data of this snapshot, and none runs."""
+        """Restore this snapshot on all members, which must be stopped."""
         _, self.cluster = self.snapshots[path]
         self.storage, self.downgrade = self.cluster, None
 
@@ -157,11 +158,11 @@ class SimEtcd:
             return []
         world = self.world
         down = [h for h in self.members if not self.alive(h)]
-        mine = [h for h in down if h not in world.excused]
+        stopped_by_pawl = [h for h in down if h not in world.excused]
         found = []
-        if len(mine) > 1:
-            found.append(f"etcd members {mine} are down at once")
+        if len(stopped_by_pawl) > 1:
+            found.append(f"etcd members {stopped_by_pawl} are down at once")
         others = [h for h in down if h in world.excused]
-        if mine and not others and len(self.members) > 2 and not self.has_quorum():
+        if stopped_by_pawl and not others and len(self.members) > 2 and not self.has_quorum():
             found.append("etcd lost quorum")
         return found

@@ -1,4 +1,4 @@
-"""Hosts of the simulated world, and how components run on them."""
+"""The simulated `Hosts`, `Runtime` and `Kubeadm` ports."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from pawl.simulator.process import SSH, PawlProcess, SimPort
 from pawl.simulator.world import World
 
 BALANCER, POD = "198.18.200.1", "198.18.201.1"
-"""Who connects to API servers: the balancer, and a pod by the `kubernetes` Service."""
+"""The addresses of API server clients: the load balancer, and a pod that uses the Service."""
 
 
 class SimHosts(SimPort):
@@ -28,7 +28,7 @@ class SimHosts(SimPort):
         return world, world.host(host)
 
     async def guarded(self, host: str, epoch: int) -> tuple[World, SimHost]:
-        """Return the host after taking its lock and comparing the epoch."""
+        """Return the host after acquiring its lock and checking the epoch."""
         world, found = await self.reach(host)
         if seconds := world.slow_locks.get(host):
             await self._process.turn(seconds)
@@ -61,15 +61,18 @@ class SimHosts(SimPort):
     async def put_on_record(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None
     ) -> None:
-        """Keep on the host that a load balancer was told to drain a server, or to use it."""
+        """Record on the host that a server was drained from the load balancer or re-enabled."""
         world, found = await self.guarded(host, epoch)
         in_time(world, found, since)
         if state in ("drain", "ready"):
             world.balancer[server].drained_by = epoch if state == "drain" else 0
 
     async def connected(self, host: str, port: int) -> frozenset[str]:
-        """Return a new client every seven seconds, for as long as the balancer sends any, and a pod
-        that comes anew every five."""
+        """Return the current client connections.
+
+        The load balancer opens a new one every seven seconds until the server is drained, and a pod
+        reconnects every five seconds.
+        """
         world = await self._process.turn(2.0)
         entry = world.balancer[host]
         until = world.now if entry.admin == "ready" else entry.drained_at
@@ -111,8 +114,10 @@ def coredns_of(kubernetes: str) -> str:
 
 
 def _rolled(world: World, part: KubeadmPart, version: str) -> bool:
-    """Give an add-on the image of this kubeadm; return whether that is a change. The
-    pods of all control planes change at once."""
+    """Set an add-on's image to this kubeadm's version, and return whether it changed.
+
+    The pods on all control plane nodes are replaced at once.
+    """
     found = next((a for w, a in world.add_ons.items() if OF_KUBEADM.get(w) == part), None)
     if found is None:
         return False
@@ -161,7 +166,7 @@ class SimKubeadm(SimPort):
 
 class SimRuntime(SimPort):
     def __init__(self, process: PawlProcess, hosts: SimHosts, *, packages: bool = False) -> None:
-        """Let kubelets come from `packages`, or all as files."""
+        """Deliver kubelets as packages if `packages` is true, and all other components as files."""
         super().__init__(process)
         self._hosts = hosts
         self._packages = packages
@@ -177,14 +182,14 @@ class SimRuntime(SimPort):
         world.trigger("before", "stage", target)
         if (component, version) in world.bad_checksums:
             raise ArtifactError(
-                f"{component} {version} on {host} is not what its checksum says; nothing was "
-                "installed. Fetch it again: pawl artifact fetch."
+                f"{component} {version} on {host} does not match its checksum; nothing was "
+                "installed. Fetch it again with `pawl artifact fetch`."
             )
-        wanted = {f.name: f.sha256 for f in files}
+        checksums = {f.name: f.sha256 for f in files}
         lost = (host, component, version) in world.lost_images
-        if found.staged.setdefault(component, {}).get(version) != wanted or lost:
+        if found.staged.setdefault(component, {}).get(version) != checksums or lost:
             world.lost_images.discard((host, component, version))
-            found.staged[component][version] = wanted
+            found.staged[component][version] = checksums
             world.changed("stage", target)
         world.trigger("after", "stage", target)
 
@@ -252,7 +257,7 @@ class SimRuntime(SimPort):
         world.trigger("before", "stop", target)
         world.host(host)
         if component in found.pods and not found.units["kubelet"].up:
-            raise Temporary(f"no kubelet on {host} ends the pod of {component}.", 5.0)
+            raise Temporary(f"no kubelet is running on {host} to stop {component}.", 5.0)
         if world.stop(found, component):
             world.changed("stop", target)
         world.trigger("after", "stop", target)
@@ -274,7 +279,7 @@ class SimRuntime(SimPort):
         if component in found.pods and not found.units["kubelet"].up:
             raise StepFailed(f"no kubelet on {found.name} has started {component}.")
         if (found.name, component, found.current.get(component)) in world.lost_images:
-            raise StepFailed(f"the image of {component} on {found.name} is another.")
+            raise StepFailed(f"the image of {component} on {found.name} has changed.")
         if world.start(found, component):
             world.changed("start", target)
         found.stopped.pop(component, None)

@@ -1,4 +1,4 @@
-"""A journal in memory, for simulations and unit tests."""
+"""An in-memory journal for simulations and unit tests."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pawl.model.plan import Plan
 
 
 class MemoryJournal:
-    """`pawl.ports.journal.Journal`. Outlives a simulated crash because the test holds it."""
+    """A `pawl.ports.journal.Journal` that survives a simulated crash, because the test owns it."""
 
     def __init__(self) -> None:
         self.entries: list[AnyEvent] = []

@@ -1,4 +1,4 @@
-"""A simulated machine: disks, versions, links, flags, units, and the fence that it keeps."""
+"""A simulated machine with its disks, binaries, flags, systemd units and fencing epoch."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from pawl.model.facts.cluster import ProcessState, Sums
 from pawl.ports.hosts import PlanStatus
 
 START_SECONDS = {
-    "etcd": 0.2,  # field: restart to healthy 0.07–0.25 s
-    "kube-apiserver": 2.5,  # lab: /readyz ok 2.5 s after start
+    "etcd": 0.2,  # Measured: 0.07 to 0.25 s from restart to healthy.
+    "kube-apiserver": 2.5,  # Measured: /readyz succeeds 2.5 s after the start.
     "kube-controller-manager": 1.0,
     "kube-scheduler": 1.0,
     "kubelet": 1.5,
@@ -22,14 +22,17 @@ NEVER = float("inf")
 
 
 def release(component: str, version: str) -> Sums:
-    """Return the checksums that the genuine files of a release have."""
+    """Return the checksums of the unmodified files of a simulated release."""
     return {component: hashlib.sha256(f"{component}-{version}".encode()).hexdigest()}
 
 
 @dataclass
 class Unit:
-    """A component as its host starts it, and its process. `version`, `flags` and `program` (its
-    SHA-256) are what the process was started with; `ready_at` when it serves."""
+    """The process state of a component.
+
+    `version`, `flags` and `program` (the binary's SHA-256 checksum) are those of the last start.
+    `ready_at` is the time from which it serves.
+    """
 
     state: ProcessState = "down"
     since: float = 0.0
@@ -39,7 +42,7 @@ class Unit:
     program: str = ""
     ready_at: float = NEVER
     grace: float | None = None
-    """Of a static pod: terminationGracePeriodSeconds in the manifest that it was started by."""
+    """For a static pod, the terminationGracePeriodSeconds that it was started with."""
 
     @property
     def up(self) -> bool:
@@ -48,7 +51,7 @@ class Unit:
 
 @dataclass(frozen=True)
 class Stopped:
-    """What a unit ran with when a pawl process stopped it for a while."""
+    """The version and flags of a component at the time that pawl stopped it temporarily."""
 
     epoch: int
     version: str
@@ -68,31 +71,31 @@ class SimHost:
     replaces: str = ""
     boot_id: str = ""
     hostname: str = ""
-    """What it calls itself, "" for its name."""
+    """The hostname, or "" if it is the same as `name`."""
     epochs: dict[str, int] = field(default_factory=dict)
-    """By file: each cluster that works on this host has its own."""
+    """The accepted epochs by epoch file. Each cluster that uses this host has its own file."""
     plans: dict[tuple[str, str], PlanStatus] = field(default_factory=dict)
     """The status of each started plan, by epoch file and digest."""
     staged: dict[str, dict[str, Sums]] = field(default_factory=dict)
     current: dict[str, str] = field(default_factory=dict)
     flags: dict[str, tuple[str, ...]] = field(default_factory=dict)
     grace: dict[str, float] = field(default_factory=dict)
-    """terminationGracePeriodSeconds of static pods, where their manifests have it."""
+    """The terminationGracePeriodSeconds of the static pods whose manifests set it."""
     units: dict[str, Unit] = field(default_factory=dict)
     pods: tuple[str, ...] = ()
-    """Components that are static pods of its kubelet."""
+    """The components that run as static pods."""
     asks: dict[str, str] = field(default_factory=dict)
-    """Where its kubelet and its controllers reach the API, by component."""
+    """The API server URL that the kubelet and each controller use."""
     certificates: dict[str, float] = field(default_factory=dict)
-    """When those that kubeadm has made end, by file; in seconds since the epoch."""
+    """The expiry of each kubeadm-managed certificate as Unix time, by file."""
     disk_has_data: bool = True
     disk_free: int = 50_000_000_000
     booted: float = 0.0
     stopped: dict[str, Stopped] = field(default_factory=dict)
-    """By component; until it is started."""
+    """The temporarily stopped components. An entry is removed when its component starts."""
 
     def fence(self, file: str, epoch: int) -> None:
-        """Compare and keep the epoch, as the guard on a real host does before each change."""
+        """Check and store the epoch, as the guard script on a real host does before each change."""
         seen = self.epochs.get(file, 0)
         if epoch < seen:
             raise Fenced(
@@ -105,7 +108,7 @@ class SimHost:
         self.epochs[file] = epoch
 
     def record(self, component: str, epoch: int, version: str) -> None:
-        """Before a stop: `version` is what is to run again, "" when it is for good."""
+        """Record a stop. `version` is the version to restart, or "" if the stop is permanent."""
         self.stopped.pop(component, None)
         if version:
             flags = self.flags.get(component, ())
@@ -123,5 +126,5 @@ class SimHost:
         self.units.setdefault(component, Unit())
 
     def lies(self, component: str, version: str) -> str:
-        """Return the SHA-256 of the program of that version on the host; "" if there is none."""
+        """Return the SHA-256 checksum of a staged binary, or "" if that version is not staged."""
         return self.staged.get(component, {}).get(version, {}).get(component, "")

@@ -1,4 +1,4 @@
-"""The simulated world as facts: what an observer of a real cluster would read."""
+"""Convert the simulated world to the `ClusterState` that a real observer would return."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Every port of one simulated pawl process over the shared world.
+"""The ports of one simulated pawl process.
 
-Each call takes its time, lets due events happen, fires the test's triggers, and then does what the
-real adapter does.
+Each call takes virtual time, processes the events that are due, fires the test's triggers, and then
+has the same effect as the real adapter.
 """
 
 from __future__ import annotations
@@ -32,11 +32,10 @@ from pawl.simulator.world import Entry, World
 from pawl.workloads.facts import Workloads
 
 SNAPSHOT = 20_000_000
-"""Bytes of each."""
 OBSERVE = 0.3
 REFRESH = 0.1
 SILENT = 5.0
-"""Seconds until a client gives up on a machine that is off."""
+"""The time until a client gives up on a machine that is powered off."""
 CHECKED = TimeoutConfig().check_ttl
 
 
@@ -53,31 +52,32 @@ class SimObserver(SimPort):
         return await self._seen(OBSERVE)
 
     async def _seen(self, seconds: float) -> ClusterState:
-        """Return the cluster at the end of a reading of so many seconds, or at its beginning."""
+        """Spend `seconds`, and return the state at the end (or at the start, if reads are slow)."""
         process = self._process
         world = process.world
         if not world.slow_readings:
             world = await process.turn(seconds)
             return snapshot(world, process.clock.offset)
         world.advance()
-        seen = snapshot(world, process.clock.offset)
+        state = snapshot(world, process.clock.offset)
         await process.turn(seconds)
-        return seen
+        return state
 
     async def refresh(
         self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
     ) -> ClusterState:
-        """As stale as a real one: what was not asked for stays as it was read before."""
+        """Refresh only the requested hosts, so that the rest is as stale as with a real
+        observer."""
         fresh = await self._seen(REFRESH)
         world = self._process.world
         if parts & {"api", "nodes"}:
             await self._process.hang()
         elif "etcd" in parts and any(not world.hosts[m].up for m in world.etcd.members):
             await self._process.turn(SILENT)
-        again = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
+        refreshed = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
         known = {h.name: h for h in state.hosts}
 
-        def anew(host: Host) -> Host:
+        def with_cached_fields(host: Host) -> Host:
             if "startup" in parts or host.name not in known:
                 return host
             lasts = known[host.name]
@@ -85,21 +85,24 @@ class SimObserver(SimPort):
                 host, disk_free=lasts.disk_free, certificates=lasts.certificates
             )
 
-        held = {(c.component, c.host): c for c in state.controllers}
+        previous_controllers = {(c.component, c.host): c for c in state.controllers}
         return msgspec.structs.replace(
             fresh,
-            hosts=tuple(anew(h) if h.name in again else known.get(h.name, h) for h in fresh.hosts),
+            hosts=tuple(
+                with_cached_fields(h) if h.name in refreshed else known.get(h.name, h)
+                for h in fresh.hosts
+            ),
             controllers=tuple(
-                c if c.host in again else held.get((c.component, c.host), c)
+                c if c.host in refreshed else previous_controllers.get((c.component, c.host), c)
                 for c in fresh.controllers
             ),
         )
 
 
 def in_time(world: World, host: SimHost, since: float | None) -> None:
-    """Raise `Outdated` if the order comes too late, as the host's guard does."""
+    """Raise `Outdated` if the safety check has expired, as the guard script on a host does."""
     if since is not None and not 0 <= world.now - host.booted - since <= CHECKED:
-        raise Outdated(f"{host.name}: the order came too long after the others were seen.", 1.0)
+        raise Outdated(f"{host.name}: the safety check has expired.", 1.0)
 
 
 class SimEtcdPort(SimPort):
@@ -173,7 +176,7 @@ class SimEtcdPort(SimPort):
 
 
 class SimWorkloads(SimPort):
-    """The facts that decide over order and method: Deployments, their pods and budgets."""
+    """The simulated `WorkloadReader`: Deployments with their pods and PDBs."""
 
     async def read(self) -> Workloads:
         world = await self._called()
@@ -227,7 +230,8 @@ class SimBalancer(SimPort):
         world.trigger("after", "drain", name)
 
     async def enable(self, name: str, epoch: int) -> None:
-        ready = self._process.world.api_ready(name)  # when it was ordered; then it may hesitate
+        # Checked at the time of the call, because the host's lock may delay it.
+        ready = self._process.world.api_ready(name)
         world = await self._reach(epoch)
         entry = world.balancer[name]
         if entry.admin != "ready":
@@ -249,7 +253,7 @@ class SimBalancer(SimPort):
 
 
 def make(world: World, name: str, role: str, pool: str, image: Image) -> SimHost:
-    """Put a machine into the world as its image has it; it is still to boot."""
+    """Add a machine with this image to the world. The caller must boot it."""
     taken = {h.address for h in world.hosts.values()}
     free = (f"198.18.9.{n}" for n in itertools.count(len(taken) + 1))
     others = (h.processor for h in world.hosts.values() if marks.base(h.name) == marks.base(name))

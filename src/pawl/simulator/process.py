@@ -1,7 +1,7 @@
-"""One simulated pawl process, and what all of its ports have in common.
+"""A simulated pawl process, and the base class of its ports.
 
-It can be frozen, as SIGSTOP would: its calls and sleeps then hang while the world goes on, which is
-how a fenced process is made.
+A process can be frozen, as with SIGSTOP. Its calls and sleeps then block while the world continues,
+which lets tests create a fenced process.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 SSH = 0.05
 API = 0.01
 HANGS = 15.0
-"""Seconds until a client gives up on an API server whose etcd has no quorum: its own deadline,
-once for each address that it tries."""
+"""The time until a client gives up on the API while etcd has no quorum: one timeout for each
+address that it tries."""
 
 
 class PawlProcess:
-    """One pawl process as the world meets it: its clock, and whether it runs at all."""
+    """The clock and the frozen state of one simulated pawl process."""
 
     def __init__(self, world: World, name: str = "pawl") -> None:
         self.world = world
@@ -38,7 +38,7 @@ class PawlProcess:
         self._running.set()
 
     async def turn(self, seconds: float) -> World:
-        """Spend the time of a call; returns the world as it is then."""
+        """Let `seconds` of virtual time pass, and return the world."""
         await self._running.wait()
         await asyncio.sleep(seconds)
         await self._running.wait()
@@ -46,19 +46,19 @@ class PawlProcess:
         return self.world
 
     async def hang(self) -> None:
-        """Wait for the deadline if etcd has no quorum, because the API cannot answer then."""
+        """Wait for the API timeout if etcd has no quorum."""
         if self.world.etcd.members and not self.world.etcd.has_quorum():
             await self.turn(HANGS)
 
 
 class SimPort:
-    """A port of one process."""
+    """The base class of a simulated port."""
 
     def __init__(self, process: PawlProcess) -> None:
         self._process = process
 
     async def _called(self, *, hangs: bool = False) -> World:
-        """Call the Kubernetes API; return the world as it is then. Raises `Unreachable`."""
+        """Simulate a Kubernetes API call and return the world. Raises `Unreachable`."""
         world = await self._process.turn(API)
         if hangs:
             await self._process.hang()

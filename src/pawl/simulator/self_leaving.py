@@ -1,8 +1,8 @@
-"""API servers that leave their load balancer by themselves: it asks /readyz, and nobody drains it.
+"""Simulate a load balancer that only checks /readyz and that pawl cannot drain.
 
-A server that is told to stop says at once that it is not ready, and serves until its shutdown delay
-is over. The balancer sends it connections until its checks have failed: what comes after the
-server's end is refused.
+A stopping API server fails /readyz immediately, and keeps serving during its shutdown delay. The
+load balancer sends it new connections until its health checks fail, and any connections that arrive
+after the server has exited are refused.
 """
 
 from __future__ import annotations
@@ -19,40 +19,45 @@ if TYPE_CHECKING:
     from pawl.simulator.world import World
 
 BY_KUBELET, BY_SYSTEMD = 30.0, 90.0
-"""Seconds after which who stops a process kills it, where nothing else is said
-(terminationGracePeriodSeconds, DefaultTimeoutStopSec)."""
+"""The default times until a stopping process is killed (terminationGracePeriodSeconds and
+DefaultTimeoutStopSec)."""
 
 
 def serves_on(host: SimHost, component: str) -> float:
-    """Return for how many seconds a component serves that is told to stop: an API server for its
-    shutdown delay, or until it is killed."""
+    """Return how long a component keeps serving after SIGTERM.
+
+    For an API server, this is its shutdown delay, limited by the time until it is killed.
+    """
     unit = host.units[component]
     if component != "kube-apiserver":
         return 0.0
     delay = go_seconds(flags.value_of(unit.flags, "--shutdown-delay-duration") or "")
-    usual = BY_KUBELET if component in host.pods else BY_SYSTEMD
-    return min(delay, usual if unit.grace is None else unit.grace)
+    default_grace = BY_KUBELET if component in host.pods else BY_SYSTEMD
+    return min(delay, default_grace if unit.grace is None else unit.grace)
 
 
 @dataclass
 class SelfLeaving:
-    """`notices`: the seconds in which the balancer notices that a server is ready, or is not any
-    more; None where pawl drains it, or there is none."""
+    """`notices` is the time in seconds to detect a change in a server's readiness.
+
+    It is None if pawl drains the load balancer or there is none.
+    """
 
     notices: float | None = None
     misses_shutdown: bool = False
     """Whether its health check keeps passing during an API server's shutdown delay."""
     refused: list[tuple[str, float]] = field(default_factory=list)
-    """(API server, seconds in which new connections to it were refused), for each time."""
+    """One (API server, seconds) entry for each period in which new connections were refused."""
 
     def before(self, balancer: LoadBalancerConfig | None) -> None:
-        """Take up what pawl.yaml says of the balancer."""
-        asks = balancer is not None and balancer.kind == "health"
-        self.notices = balancer.detection_time if balancer and asks else None
+        """Apply the load balancer settings from pawl.yaml."""
+        uses_health_checks = balancer is not None and balancer.kind == "health"
+        self.notices = balancer.detection_time if balancer and uses_health_checks else None
         self.misses_shutdown = balancer is not None and balancer.misses_shutdown
 
     def stopped(self, world: World, host: str, serves: float) -> None:
-        """Note who is refused, now that a server was told to stop and `serves` for a while yet."""
+        """Record refused connections for a server that was stopped and keeps serving for `serves`
+        seconds."""
         others = [n for n, h in world.hosts.items() if "kube-apiserver" in h.units and n != host]
         if self.notices is None or not others:
             return

@@ -1,8 +1,8 @@
-"""A simulated twin of an observed cluster: the recording target of a dry run.
+"""Run a plan against a simulated copy of an observed cluster, for `pawl run --dry-run`.
 
-The dry run takes the same path as a run (runner, decision, executors, guard), only its ports lead
-into this twin. So plan and run cannot drift apart, and what it prints is what a run would do to a
-cluster in this state. It is a model: it knows no disk that is slow and no image that is missing.
+A dry run uses the same runner, decisions, executors and fence as a real run; only the ports are
+simulated. Its output therefore shows what a real run would do to a cluster in this state. It cannot
+predict problems that the model lacks, such as a slow disk or a missing image.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ RUN = "dry-run"
 
 
 def twin(state: ClusterState, config: Config, binaries: Collection[Binaries] = ()) -> SimCluster:
-    """Return a simulated copy of the cluster, with the files that a plan knows.
+    """Return a simulated copy of the cluster, with the files whose checksums are in the plan.
 
     Must be called inside a virtual loop.
     """
@@ -61,20 +61,20 @@ def twin(state: ClusterState, config: Config, binaries: Collection[Binaries] = (
             asks=host.asks,
             processor=host.processor,
         )
-        for it in host.installed:
-            component, version = it.component, it.chosen
+        for installed in host.installed:
+            component, version = installed.component, installed.chosen
             if not version:
                 continue
-            lying = copy.staged.setdefault(component, {})
-            for name in {version, *it.ready}:
+            staged = copy.staged.setdefault(component, {})
+            for name in {version, *installed.ready}:
                 place = Place(host=host.name, component=component, version=name)
-                lying[name] = approved(binaries, place) or release(component, name)
+                staged[name] = approved(binaries, place) or release(component, name)
             unit = copy.units.setdefault(component, Unit())
-            if it.state in ("", "up"):
+            if installed.state in ("", "up"):
                 unit.state = "up"
-                unit.version = it.version
+                unit.version = installed.version
                 unit.program = copy.lies(component, unit.version)
-                unit.flags, unit.grace = it.flags, it.grace
+                unit.flags, unit.grace = installed.flags, installed.grace
                 unit.ready_at = EPOCH - 3600.0
         world.hosts[host.name] = copy
     for member in state.members:
@@ -119,12 +119,12 @@ def twin(state: ClusterState, config: Config, binaries: Collection[Binaries] = (
 def rehearse(
     plan: Plan, state: ClusterState, config: Config
 ) -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
-    """Run the plan against a twin; returns how it ended, what it changed, invariants it broke."""
+    """Run the plan in the simulator. Returns its outcome, changes and invariant violations."""
 
-    async def go() -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
+    async def run() -> tuple[RunEnded, tuple[Change, ...], tuple[str, ...]]:
         cluster = twin(state, config, plan.binaries)
         for name in sorted({NOW, *(s.approval for s in plan.steps if s.approval)}):
-            # Nobody is there to give it; a run would wait here for a person, or for its window.
+            # A real run would wait here for an operator's approval or a maintenance window.
             given = Approved(at=EPOCH, run=RUN, digest=plan.digest, name=name, by=RUN)
             cluster.journal.append(given)
         runner = Runner(
@@ -139,4 +139,4 @@ def rehearse(
         ended = await runner.run()
         return ended, tuple(cluster.world.changes), tuple(cluster.world.violations)
 
-    return run_virtual(go())
+    return run_virtual(run())

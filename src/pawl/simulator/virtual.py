@@ -1,8 +1,8 @@
 """Virtual time: an event loop whose clock jumps to the next timer instead of waiting for it.
 
-Everything built on the loop's own time follows (asyncio and anyio sleeps, deadlines, cancel
-scopes), so a soak of fifteen minutes costs no more than the work done in it. Two runs of the same
-program take the same steps at the same virtual instants.
+asyncio and anyio sleeps, timeouts and cancel scopes all follow the loop's clock, so a 15-minute
+soak takes only the CPU time of its work. Runs are deterministic: the same code takes the same steps
+at the same virtual times.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 EPOCH = 1_800_000_000.0
-"""What wall clocks say at virtual time zero (2027-01-15)."""
+"""The Unix time at virtual time zero (2027-01-15)."""
 
 
 class Deadlock(RuntimeError):
-    """All tasks wait for something that no timer will bring about."""
+    """All tasks are waiting, and no timer is scheduled."""
 
 
 class _JumpingSelector(selectors.SelectSelector):
-    """Never blocks: a wait of `timeout` seconds moves the loop's clock by as much."""
+    """A selector that never blocks. Waiting for `timeout` seconds advances the clock instead."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -31,7 +31,8 @@ class _JumpingSelector(selectors.SelectSelector):
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         if timeout == 0:
-            return []  # there is work to do first; files are asked about before time passes
+            # Tasks are ready to run. File descriptors are polled only before time advances.
+            return []
         ready = super().select(0)
         if ready:
             return ready
@@ -51,14 +52,16 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 def run_virtual(main: Coroutine[Any, Any, T]) -> T:
-    """`asyncio.run` in virtual time."""
+    """Run a coroutine like `asyncio.run`, but in virtual time."""
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
         return runner.run(main)
 
 
 class VirtualClock:
-    """`pawl.ports.clock.Clock` over the running virtual loop. `offset` is one machine's error: a
-    clock jump is a change of it."""
+    """A `pawl.ports.clock.Clock` for the running virtual loop.
+
+    `offset` is the clock's error in seconds. Change it to simulate a clock jump.
+    """
 
     def __init__(self, offset: float = 0.0) -> None:
         self.offset = offset

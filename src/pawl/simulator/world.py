@@ -1,12 +1,12 @@
-"""One simulated cluster in memory: what the real programs do, as far as an upgrade meets it.
+"""An in-memory cluster that models the behavior of real components during an upgrade.
 
-Time moves by itself (the virtual loop); things that take time are scheduled and happen, in order,
-before anybody looks. After every change the invariants are checked, by rules of the simulator's
-own, so a test that ends with `violations == []` has looked at every virtual instant.
+Delayed changes are scheduled in virtual time and applied in order before each observation. The
+simulator checks its own invariants after every change, so `violations == []` at the end of a test
+means that they held at every instant.
 
-Behaviour is taken from measurements: etcd raises its cluster version 4 s after the last member is
-new and refuses the old binary from then on; an API server is ready 2.5 s after its start; a
-kubelet's node is called lost after 40 s.
+The behavior is based on measurements. etcd raises its cluster version 4 seconds after the last
+member is upgraded, and rejects the old binary from then on. An API server is ready 2.5 seconds
+after it starts. A node becomes NotReady 40 seconds after its kubelet stops.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ PROXY_HEALTH = 10256
 
 @dataclass(frozen=True)
 class Change:
-    """Something that really changed: a repeated command that finds its work done makes none."""
+    """A change to the world. An idempotent command that has nothing to do records none."""
 
     at: float
     verb: str
@@ -59,14 +59,14 @@ class Entry:
     admin: str = "ready"
     drained_at: float = 0.0
     drained_by: int = 0
-    """The epoch of the process that has done it, 0 when none has."""
+    """The epoch of the process that drained the server, or 0."""
 
 
 Trigger = Callable[["World"], None]
 
 
 def listening(world: World, host: str) -> set[int]:
-    """Return the ports that answer: a kube-proxy opens its own once it knows its node."""
+    """Return the host's open ports. Only kube-proxy's health port is modeled."""
     return {PROXY_HEALTH} if world.runs(host, "kube-proxy") else set()
 
 
@@ -76,58 +76,57 @@ class World:
     balancer: dict[str, Entry] = field(default_factory=dict)
     has_balancer: bool = True
     balancer_host: str = LOAD_BALANCER
-    """Who keeps on record what is drained; "": each server's own host, where it is a cloud's."""
+    """The host that records drains. "" means each server's own host, as with a cloud load
+    balancer."""
     balancer_up: bool = True
     self_leaving: SelfLeaving = field(default_factory=SelfLeaving)
-    """The balancer where pawl cannot drain it."""
+    """The model of a load balancer that pawl cannot drain."""
     machines_provider: bool = True
     epoch_file: str = LayoutConfig().for_cluster("sim").epoch
     lease: LeaseRecord | None = None
     writes: int = 0
-    """Of the Lease: each gives it another version."""
+    """The number of writes to the Lease, which is used as its resource version."""
     changes: list[Change] = field(default_factory=list)
     violations: list[str] = field(default_factory=list)
     excused: set[str] = field(default_factory=set)
-    """Machines that a test has broken on purpose: their absence is not pawl's doing."""
+    """The machines that a test has broken on purpose. Their downtime is not a violation."""
     crashing: set[tuple[str, str]] = field(default_factory=set)
-    """(component, version) whose process ends right after its start; host-bound as
-    (component@host, version)."""
+    """The (component, version) pairs that exit right after starting. Use "component@host" to limit
+    the fault to one host."""
     never_ready: set[tuple[str, str]] = field(default_factory=set)
     releases: dict[tuple[str, str, str], Sums] = field(default_factory=dict)
-    """(component, version, processor or "" for any) -> its files, where they are not as `release`
-    says."""
+    """Overrides the files of a release, by (component, version, architecture or "" for any)."""
     bad_checksums: set[tuple[str, str]] = field(default_factory=set)
     lost_images: set[tuple[str, str, str]] = field(default_factory=set)
-    """(host, component, version) whose image was removed, or replaced, since it was staged."""
+    """The (host, component, version) entries whose image was removed or replaced after staging."""
     refused_flags: dict[tuple[str, str], str] = field(default_factory=dict)
     blank_disks: set[str] = field(default_factory=set)
     silent: set[str] = field(default_factory=set)
-    """Sources that no reading gets just now: "nodes", "machines", "load balancer", "etcd member
-    list"."""
+    """The sources that cannot be read: "nodes", "machines", "load balancer", "etcd member list"."""
     installing: dict[str, str] = field(default_factory=dict)
-    """Host -> the program that installs packages there, beside pawl."""
+    """The process that holds the package manager's lock, by host."""
     slow_locks: dict[str, float] = field(default_factory=dict)
-    """Host -> seconds until an order has its turn there."""
+    """The seconds that a command waits for the host's lock, by host."""
     slow_readings: bool = False
-    """What is read is as old as the beginning of its reading, which is the worst that it can be."""
+    """Whether observations return the state from their start, which is the stalest possible."""
     unready: set[str] = field(default_factory=set)
-    """Hosts whose API server runs, and says just now that it is not ready."""
+    """The hosts whose API server is running but not ready."""
     triggers: dict[tuple[str, str, str], list[Trigger]] = field(default_factory=dict)
-    """("before" or "after", verb, target) -> what a test makes happen there, once."""
+    """One-time callbacks of a test, by ("before" or "after", verb, target)."""
     settled: int = 0
-    """How often something has happened: what is the same needs no second look."""
+    """A change counter, which lets watches skip an unchanged world."""
     add_ons: dict[str, SimAddOn] = field(default_factory=dict)
-    """By their workloads."""
+    """The add-ons by workload name."""
     kubeadm_etcd: str = "{}"
     """The `etcd` section of kubeadm-config, as YAML."""
     kubeadm_config: str = "1.36.0"
-    """The release that kubeadm's configuration of the cluster names."""
+    """The `kubernetesVersion` in kubeadm-config."""
     kubeadm_flags: tuple[str, ...] = ()
-    """`apiServer.extraArgs` in that configuration."""
+    """The `apiServer.extraArgs` in kubeadm-config."""
     unpullable_images: frozenset[str] = frozenset()
     """Short names of images that the registry does not have."""
     listens: Callable[[World, str], set[int]] = listening
-    """The ports that answer on a host; a test puts another function here."""
+    """Returns the open ports of a host. Tests can replace this function."""
 
     def __post_init__(self) -> None:
         self._clock = VirtualClock()
@@ -136,7 +135,7 @@ class World:
         self._order = itertools.count()
         self._skew_seen: object = None
         self.configured: set[str] = set()
-        """What kubeadm has written already."""
+        """The kubeadm phases that have already run."""
         self.etcd = SimEtcd(self)
         self.pods = SimPods(self)
         self.leases = Leases(self)
@@ -150,7 +149,7 @@ class World:
 
     @contextmanager
     def instant(self) -> Iterator[None]:
-        """Hold the clock for whoever asks it a thousand times: no time passes in one look."""
+        """Freeze the clock during the block, which makes frequent reads of `now` cheap."""
         before, self._at = self._at, self.now
         try:
             yield
@@ -161,14 +160,14 @@ class World:
         heapq.heappush(self._heap, (self.now + seconds, next(self._order), what))
 
     def forget(self) -> None:
-        """Let nothing happen of what is due later."""
+        """Cancel all scheduled events."""
         self._heap.clear()
 
     def advance(self) -> None:
-        """Let everything happen that was due until now."""
+        """Apply all scheduled events that are due."""
         while self._heap and self._heap[0][0] <= self._clock.now():
-            self._at, _, what = heapq.heappop(self._heap)
-            what()
+            self._at, _, callback = heapq.heappop(self._heap)
+            callback()
             self.settle()
             self._at = None
 
@@ -184,23 +183,23 @@ class World:
             self._check()
 
     def briefly(self, seconds: float, fault: set[str], *names: str) -> None:
-        """Set a fault that ends by itself, as on a noisy machine."""
+        """Add `names` to a fault set, and remove them again after `seconds`."""
         fault.update(names)
         self.later(seconds, lambda: fault.difference_update(names))
 
     def trigger(self, when: str, verb: str, target: str) -> None:
-        for what in self.triggers.pop((when, verb, target), []):
-            what(self)
+        for callback in self.triggers.pop((when, verb, target), []):
+            callback(self)
             self.settle()
 
     def on(self, when: str, verb: str, target: str, what: Trigger) -> None:
-        """Make `what` happen once, right before or after a verb on a target."""
+        """Call `what` once, immediately before or after an operation on a target."""
         self.triggers.setdefault((when, verb, target), []).append(what)
 
     # -- machines and units ------------------------------------------------------------------------
 
     def host(self, name: str) -> SimHost:
-        """Return the machine if it answers; raise Unreachable otherwise."""
+        """Return the machine, or raise `Unreachable` if it is unknown or down."""
         found = self.hosts.get(name)
         if found is None:
             raise Unreachable(f"host {name} is not known.")
@@ -209,7 +208,7 @@ class World:
         return found
 
     def runs(self, host: str, component: str) -> bool:
-        """Whether the process is there and serves."""
+        """Return whether the component is running and serving."""
         found = self.hosts.get(host)
         if found is None or not found.up or component not in found.units:
             return False
@@ -217,7 +216,7 @@ class World:
         return unit.up and self.now >= unit.ready_at
 
     def start(self, host: SimHost, component: str) -> bool:
-        """Start a unit as systemd would; False if it was up already."""
+        """Start a unit as systemd does. Returns False if it was already running."""
         unit = host.units.setdefault(component, Unit())
         if unit.state in ("up", "starting"):
             return False
@@ -244,14 +243,13 @@ class World:
         return True
 
     def _start_pods_anew(self, host: SimHost, since: float) -> None:
-        """As a kubelet of another minor does that has run `since` then: the UID of each static pod
-        that ran before has changed."""
+        """Restart the static pods that started before `since`, as a kubelet of a new minor does."""
         for component in host.pods:
             if host.units[component].up and host.units[component].since < since:
-                lasts = serves_on(host, component)
+                delay = serves_on(host, component)
                 self.stop(host, component)
-                if lasts:
-                    self.later(lasts, partial(self.start, host, component))
+                if delay:
+                    self.later(delay, partial(self.start, host, component))
                 else:
                     self.start(host, component)
 
@@ -266,7 +264,7 @@ class World:
 
         def again() -> None:
             if unit.state != "starting":
-                return  # stopped meanwhile
+                return  # The unit was stopped.
             unit.restarts += 1
             if unit.restarts >= 5:
                 unit.state = "failed"
@@ -286,14 +284,14 @@ class World:
         if unit.state in ("down", "failed"):
             unit.state = "down"
             return False
-        lasts = 0.0
+        delay = 0.0
         if component == "kube-apiserver" and unit.up:
             self._stopped_in_service(host)
-            lasts = serves_on(host, component)
-            self.self_leaving.stopped(self, host.name, lasts)
-        unit.state, unit.since, unit.ready_at = "stopping" if lasts else "down", self.now, NEVER
-        if lasts:
-            self.later(lasts, partial(self._ended, unit, self.now))
+            delay = serves_on(host, component)
+            self.self_leaving.stopped(self, host.name, delay)
+        unit.state, unit.since, unit.ready_at = "stopping" if delay else "down", self.now, NEVER
+        if delay:
+            self.later(delay, partial(self._ended, unit, self.now))
         return True
 
     def _ended(self, unit: Unit, since: float) -> None:
@@ -317,7 +315,7 @@ class World:
         return next(filter(None, found), None) or release(component, version)
 
     def boot(self, name: str) -> None:
-        """Power on: all units that are enabled start by themselves."""
+        """Power on a machine, which starts all of its units."""
         host = self.hosts[name]
         host.up = True
         host.boot_id = f"boot-{next(self._order)}"
@@ -347,7 +345,7 @@ class World:
         return flags.emulated_minor(self.hosts[host].units["kube-apiserver"].flags)
 
     def api(self) -> None:
-        """Raise Unreachable unless the API answers through the balancer."""
+        """Raise `Unreachable` unless an API server is reachable through the load balancer."""
         servers = [h for h in self.hosts if "kube-apiserver" in self.hosts[h].units]
         for host in servers:
             entry = self.balancer.get(host)

@@ -9,7 +9,7 @@ from pawl.model.settings.add_ons import AddOnConfig
 from pawl.simulator.process import SimPort
 
 COMMAND = 3.0
-"""Seconds that a command such as `helm upgrade` takes."""
+"""The duration of an install command such as `helm upgrade`."""
 
 
 class SimAddOns(SimPort):

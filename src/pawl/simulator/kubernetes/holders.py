@@ -1,6 +1,7 @@
-"""Simulated Leases of controller-managers and schedulers, as client-go keeps them.
+"""Simulated leader election Leases of the controller manager and the scheduler.
 
-A process that ends leaves its Lease as it is: for 15 s nobody works, unless somebody frees it.
+As with client-go, a process that exits does not release its Lease. There is no leader for 15
+seconds, unless another process releases the Lease.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Leases:
         self._held: dict[str, Held] = {}
 
     def holder(self, component: str) -> str:
-        """Return the identity in the Lease now; a free Lease is taken at once."""
+        """Return the current holder's identity. A free Lease is acquired immediately."""
         world, held = self._world, self._held.setdefault(component, Held())
         if held.identity and self._identity(held.host, component) == held.identity:
             held.seen = world.now
@@ -43,7 +44,7 @@ class Leases:
         return held.identity
 
     def leader(self, component: str) -> str:
-        """Return the host of the process that holds the Lease now, or did last."""
+        """Return the host of the current or most recent holder."""
         self.holder(component)
         return self._held[component].host
 
@@ -55,11 +56,12 @@ class Leases:
         return True
 
     def _identity(self, host: str, component: str) -> str:
-        """Of the process that runs there, "" for none."""
+        """Return the identity of the component's process on the host, or "" if it is not
+        running."""
         if not self._world.runs(host, component):
             return ""
-        it = self._world.hosts[host]
-        return f"{it.hostname or host}_{it.units[component].since:.3f}"
+        machine = self._world.hosts[host]
+        return f"{machine.hostname or host}_{machine.units[component].since:.3f}"
 
 
 class SimHolders(SimPort):

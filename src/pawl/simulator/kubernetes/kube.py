@@ -27,9 +27,9 @@ from pawl.simulator.process import SimPort
 from pawl.simulator.world import World
 
 SEES = 0.05
-"""Seconds until a watch tells what has happened."""
+"""The delay until a watch reports a change."""
 ANYWAY = 1.0
-"""Seconds after which it looks though nothing has: a node is lost by the silence of its kubelet."""
+"""The interval for rechecking an unchanged world, because a node becomes NotReady by timeout."""
 
 
 class SimKube(SimPort):
@@ -120,32 +120,32 @@ class SimKube(SimPort):
         world.trigger("before", "evict", target)
         before = world.pods.pods.get(pod.uid)
         fresh = before is not None and before.ends_at is None
-        answer = world.pods.evict(pod.uid)
-        if answer.ok and fresh:
+        result = world.pods.evict(pod.uid)
+        if result.ok and fresh:
             world.changed("evict", pod.uid)
             world.trigger("after", "evict", target)
-        return answer
+        return result
 
     async def watch(self, tell: Callable[[Change], None]) -> None:
         """Report the changes of the world, and list everything again after an outage of the API."""
         known: dict[What, dict[str, Item]] = {}
-        silent = False
-        settled, looked = -1, 0.0
+        is_disconnected = False
+        settled, checked_at = -1, 0.0
         while True:
             world = await self._process.turn(SEES)
-            if world.settled == settled and world.now < looked + ANYWAY:
+            if world.settled == settled and world.now < checked_at + ANYWAY:
                 continue
-            settled, looked = world.settled, world.now
+            settled, checked_at = world.settled, world.now
             try:
                 world.api()
             except Unreachable as lost:
-                if not silent:
+                if not is_disconnected:
                     tell(WatchLost(what="pods", why=str(lost)))
-                known, silent = {}, True
+                known, is_disconnected = {}, True
                 continue
-            silent = False
-            now = _seen(world)
-            for what, items in now.items():
+            is_disconnected = False
+            current = _seen(world)
+            for what, items in current.items():
                 before = known.get(what)
                 if before is None:
                     tell(Listed(what=what, items=tuple(items.values())))
@@ -155,7 +155,7 @@ class SimKube(SimPort):
                 for key, item in items.items():
                     if before.get(key) != item:
                         tell(Put(what=what, item=item))
-            known = now
+            known = current
 
     async def loads(self, namespace: str) -> dict[str, float]:
         return dict((await self._called()).pods.loads)

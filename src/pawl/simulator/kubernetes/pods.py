@@ -1,4 +1,4 @@
-"""Simulated nodes and pods: scheduling, eviction within budgets, kubelet reports."""
+"""Simulated nodes and pods: scheduling, eviction with PDBs, and kubelet status reports."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pawl.simulator.world import World
 
 LOST_AFTER = 40.0
-"""Seconds without a kubelet's report until a node is called lost (node monitor grace period)."""
+"""The node monitor grace period, after which a node without status reports becomes NotReady."""
 TEMPLATE = "5d9c7b4f6"
 """The template hash of every simulated ReplicaSet."""
 POD_START = 1.3
@@ -67,7 +67,7 @@ class SimPod:
     cpu: int = 100
     tolerant: bool = False
     running: bool = False
-    """It runs before it is Ready, or though it never is."""
+    """Whether the pod's containers are running even though the pod is not Ready."""
     waiting: str = ""
     """The reason why its container cannot start, such as ImagePullBackOff."""
     budget: OperatorBudget | None = None
@@ -75,14 +75,22 @@ class SimPod:
 
 @dataclass
 class Deployment:
-    """`minimum` is its PodDisruptionBudget's minAvailable; None for none. `after` names the
-    Deployment of its namespace that it depends on. `surges`: its strategy allows one pod more
-    (else Recreate); `stiff`: a rolling update with maxSurge 0.
-    `by_hash`: a Service selects by the template hash, so that no pod can be released. `budgets`:
-    how many of that kind select its pods. `most`: what its autoscaler goes up to, 0 for none.
-    `starts` and `ends`: seconds that a pod of it takes for either. `tolerant`: its pods go to
-    closed nodes too. `volume_node`: the node that holds its local volume, if it has one.
-    `node_name`: the `nodeName` of its pod template."""
+    """A simulated Deployment.
+
+    Attributes:
+        minimum: The minAvailable of its PDB, or None if it has no PDB.
+        after: The Deployment in the same namespace that it depends on.
+        surges: Whether its strategy is RollingUpdate rather than Recreate.
+        stiff: Whether its rolling update has maxSurge 0.
+        by_hash: Whether a Service selects it by pod template hash, so no pod can be detached.
+        budgets: The number of identical PDBs that select its pods.
+        most: The maxReplicas of its autoscaler, or 0 if it has none.
+        starts: The seconds that a pod takes to start.
+        ends: The seconds that a pod takes to terminate.
+        tolerant: Whether its pods tolerate cordons and pawl's taint.
+        volume_node: The node that holds its local volume, if it has one.
+        node_name: The `nodeName` of its pod template.
+    """
 
     namespace: str
     name: str
@@ -102,7 +110,7 @@ class Deployment:
     node_name: str = ""
     revision: int = 0
     lent: dict[str, str] = field(default_factory=dict)
-    """What pawl has loosened, and what stood there before."""
+    """The previous value for each kind of temporary change that pawl has made."""
     lent_to: str = ""
 
     @property
@@ -112,8 +120,11 @@ class Deployment:
 
 @dataclass
 class DaemonSet:
-    """One pod on every node, which is Ready `starts` seconds after the node is there, and never on
-    nodes whose names begin with one of `broken`."""
+    """A simulated DaemonSet.
+
+    Each pod is Ready `starts` seconds after its node appears, except on nodes whose name starts
+    with one of the prefixes in `broken`.
+    """
 
     namespace: str
     name: str
@@ -133,25 +144,25 @@ class SimPods:
     deployments: list[Deployment] = field(default_factory=list)
     daemons: list[DaemonSet] = field(default_factory=list)
     frozen: set[str] = field(default_factory=set)
-    """Pods (by name) that never end once evicted."""
+    """The names of the pods that never terminate after an eviction."""
     lowest: dict[str, int] = field(default_factory=dict)
-    """The fewest Ready pods that each Deployment ever had, by its name."""
+    """The lowest number of Ready pods that each Deployment has had, by name."""
     names: dict[str, str] = field(default_factory=dict)
-    """The name of every pod that ever was, by its UID."""
+    """The names of all current and past pods, by UID."""
     loads: dict[str, float] = field(default_factory=dict)
-    """CPU of pods (by name) as a share of their limit."""
+    """The CPU usage of pods as a fraction of their limit, by pod name."""
     busy: int = 0
-    """So many evictions more are answered with "too many requests"."""
+    """The number of further evictions to reject with "too many requests"."""
     full: bool = False
-    """No node has room for one pod more."""
+    """Whether all nodes are full."""
     unread: tuple[Unread, ...] = ()
-    """What a reading of the workloads does not get."""
+    """The sources to report as unavailable when the workloads are read."""
     unread_in: dict[str, str] = field(default_factory=dict)
     webhook_denials: dict[str, int] = field(default_factory=dict)
     _numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
 
     def reports(self, host: SimHost, component: str) -> None:
-        """Register a kubelet or kube-proxy that came up."""
+        """Record the version of a kubelet or kube-proxy that has started."""
         version = host.units[component].version
         node = next((n for n in self.nodes.values() if n.host == host.name), None)
         if node is None and component == "kubelet":
@@ -180,7 +191,7 @@ class SimPods:
         )
 
     def settle(self) -> None:
-        """Remove ended pods, and make missing ones if there is room."""
+        """Remove terminated pods, and create missing pods if there is capacity."""
         now = self.world.now
         for uid in [u for u, p in self.pods.items() if p.ends_at is not None and p.ends_at <= now]:
             del self.pods[uid]
@@ -189,16 +200,16 @@ class SimPods:
         for daemon in self.daemons:
             self._cover(daemon)
         for deployment in self.deployments:
-            have = self._own(deployment)
-            for _ in range(deployment.replicas - len(have)):
+            existing = self._own(deployment)
+            for _ in range(deployment.replicas - len(existing)):
                 self._make(deployment)
             self._roll(deployment)
             if self.world.changes:
                 ready = self.serving(deployment)
                 self.lowest[deployment.name] = min(self.lowest.get(deployment.name, ready), ready)
-            if any(p.revision < deployment.revision for p in have):
+            if any(p.revision < deployment.revision for p in existing):
                 continue
-            for surplus in self._surplus(deployment, have):
+            for surplus in self._surplus(deployment, existing):
                 surplus.ends_at = now
                 del self.pods[surplus.uid]
 
@@ -215,7 +226,7 @@ class SimPods:
             )
 
     def _surplus(self, deployment: Deployment, have: list[SimPod]) -> list[SimPod]:
-        """Return what a ReplicaSet ends first.
+        """Return the surplus pods in the order in which a ReplicaSet deletes them.
 
         Pods that are not Ready come first, then those with the lowest deletion cost, then the
         youngest.
@@ -225,7 +236,7 @@ class SimPods:
         return order[: max(0, len(have) - deployment.replicas)]
 
     def _roll(self, deployment: Deployment) -> None:
-        """Make one step of a rolling update with maxSurge 1 and maxUnavailable 0."""
+        """Advance a rolling update with maxSurge 1 and maxUnavailable 0 by one step."""
         own = self._own(deployment)
         old = [p for p in own if p.revision < deployment.revision]
         new = [p for p in own if p.revision == deployment.revision]
@@ -242,9 +253,11 @@ class SimPods:
         return [p for p in self.pods.values() if p.owner == owner and p.namespace == namespace]
 
     def _make(self, deployment: Deployment) -> None:
-        takes = self.alive if deployment.tolerant or deployment.node_name else self.open
+        accepts_pods = self.alive if deployment.tolerant or deployment.node_name else self.open
         required = deployment.node_name or deployment.volume_node
-        open_nodes = [n for n in self.nodes.values() if takes(n) and required in ("", n.name)]
+        open_nodes = [
+            n for n in self.nodes.values() if accepts_pods(n) and required in ("", n.name)
+        ]
         if not open_nodes or self.full:
             return
         load = {n.name: 0 for n in open_nodes}
@@ -279,7 +292,7 @@ class SimPods:
         )
 
     def evict(self, uid: str) -> Evicted:
-        """As the Eviction API answers."""
+        """Evict a pod with the same checks and responses as the Eviction API."""
         pod = self.pods.get(uid)
         if pod is None or pod.ends_at is not None:
             return Evicted(ok=True)
@@ -288,7 +301,7 @@ class SimPods:
             return Evicted(ok=False, why="too many requests, please try again later.", busy=True)
         if self.webhook_denials.get(pod.name, 0) > 0:
             self.webhook_denials[pod.name] -= 1
-            return Evicted(ok=False, why="admission webhook said no.")
+            return Evicted(ok=False, why="admission webhook denied the request.")
         if (budget := pod.budget) is not None and not budget.allows():
             if budget.denial:
                 return Evicted(ok=False, why=budget.denial)
@@ -297,14 +310,14 @@ class SimPods:
         d = self._of_pod(pod)
         if d is not None and d.minimum is not None:
             if d.budgets > 1:
-                said = "This pod has more than one PodDisruptionBudget, which is not supported."
-                return Evicted(ok=False, why=said, retry=False, overlapping=True)
+                message = "This pod has more than one PodDisruptionBudget, which is not supported."
+                return Evicted(ok=False, why=message, retry=False, overlapping=True)
             healthy = pod.ready_at <= self.world.now
             spares = self.serving(d) >= d.minimum
             if (healthy or not (d.always_allow or spares)) and self.allowed(d) < 1:
                 return Evicted(
                     ok=False,
-                    # The words of the API server's cause, which are what a person gets to see.
+                    # The operator sees this text, which is the API server's own.
                     why=f"The disruption budget {d.name}-budget needs {d.minimum} healthy pods and "
                     f"has {self.serving(d)} currently",
                     budget=f"{d.name}-budget",
@@ -313,7 +326,7 @@ class SimPods:
         return Evicted(ok=True)
 
     def end(self, uid: str) -> bool:
-        """Ask a pod to end; False if it was asked already."""
+        """Start terminating a pod. Returns False if it is already terminating or gone."""
         pod = self.pods.get(uid)
         if pod is None or pod.ends_at is not None:
             return False
@@ -340,7 +353,7 @@ class SimPods:
         return {f"{d.name}-budget-{i}": self.allowed(d) for i in range(d.budgets)}
 
     def replica_status(self, namespace: str, owner: str) -> tuple[int, int]:
-        """Ready pods that are its own, and how many it wants."""
+        """Return the number of Ready pods that the workload owns, and its desired replicas."""
         d = self._named(namespace, owner)
         if d is None:
             return 0, 0
@@ -348,7 +361,10 @@ class SimPods:
         return ready, d.replicas
 
     def without_place(self, namespace: str, owner: str) -> str:
-        """As the scheduler tells of a pod that it found no node for; none is made."""
+        """Return the scheduler's message for a pod that cannot be placed, or "".
+
+        The simulator does not create an object for such a pod.
+        """
         d = self._named(namespace, owner)
         if d is None or len(self._own(d)) >= d.replicas:
             return ""
@@ -365,13 +381,13 @@ class SimPods:
         )
 
     def _own(self, d: Deployment) -> list[SimPod]:
-        """Those that count as its own."""
+        """Return the Deployment's pods that are neither terminating nor detached."""
         return [p for p in self.of(d) if p.ends_at is None and not p.released]
 
     def broken(self) -> list[str]:
-        """Budgets that were met once must be met ever after."""
+        """Return a message for each PDB that is violated although it can be satisfied."""
         return [
-            f"{d.namespace}/{d.name} has {self.serving(d)} pods ready, its budget asks {d.minimum}"
+            f"{d.namespace}/{d.name} has {self.serving(d)} pods ready, its PDB needs {d.minimum}"
             for d in self.deployments
             if d.minimum is not None
             and d.minimum < d.replicas

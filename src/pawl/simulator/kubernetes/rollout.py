@@ -1,4 +1,4 @@
-"""A simulated add-on: its images, and a rolling update that takes one pod after the other."""
+"""A simulated add-on, with a rolling update that replaces one pod at a time."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pawl.model.facts.cluster import AddOn, Images
 from pawl.model.facts.images import version_of
 
 EACH_POD = 12.0
-"""Seconds, as kube-proxy's pods take in the lab."""
+"""The time to replace one pod, as measured for kube-proxy in the lab."""
 
 
 @dataclass
@@ -18,14 +18,14 @@ class SimAddOn:
     images: Images
     kept_by_others: bool = False
     complete_at: float = 0.0
-    """When its rolling update is."""
+    """The time at which the current rollout completes."""
     broken: set[str] = field(default_factory=set)
     """Releases whose pods never become Ready."""
     unknown: set[str] = field(default_factory=set)
-    """Releases for which its command fails."""
+    """The releases for which the install command fails."""
 
     def roll(self, images: Images, now: float, turns: int) -> bool:
-        """Begin a rolling update of so many pods in a row; False if it has these images already."""
+        """Start a rolling update of `turns` sequential pods. Returns False if nothing changes."""
         if images == self.images:
             return False
         self.images = images
@@ -35,12 +35,12 @@ class SimAddOn:
 
     def seen(self, now: float, nodes: int) -> AddOn:
         pods = self._pods(nodes)
-        left = ceil(min(pods, max(0.0, self.complete_at - now) / EACH_POD))
-        told = f"{self.workload}: {pods - left} of {pods} new pods are available"
+        remaining = ceil(min(pods, max(0.0, self.complete_at - now) / EACH_POD))
+        status = f"{self.workload}: {pods - remaining} of {pods} new pods are available"
         return AddOn(
             workload=self.workload,
             images=self.images,
-            rolling=told if left else "",
+            rolling=status if remaining else "",
             kept_by_others=self.kept_by_others,
         )
 

@@ -67,11 +67,11 @@ class SimTemporaryChanges(SimPort):
                 what=what,  # type: ignore[arg-type]
                 namespace=d.namespace,
                 object=_name(what, d),
-                previous=was,
+                previous=previous,
                 owner=d.lent_to,
             )
             for d in world.pods.deployments
-            for what, was in d.lent.items()
+            for what, previous in d.lent.items()
         ]
         found += [
             TemporaryChange(
@@ -93,11 +93,11 @@ class SimTemporaryChanges(SimPort):
                 p.victim = p.victim and f"Pod/{p.name}" != lent.object
             return
         d = _found(world, lent.namespace, lent.object)
-        was = d.lent.pop(lent.what, None)
-        if was is None:
+        previous = d.lent.pop(lent.what, None)
+        if previous is None:
             return
         if lent.what == "scale":
-            d.replicas = int(was) if d.replicas == int(was) + 1 else d.replicas
+            d.replicas = int(previous) if d.replicas == int(previous) + 1 else d.replicas
         elif lent.what == "always-allow":
             d.always_allow = False
         world.changed(f"give-back-{lent.what}", d.name)

@@ -1,4 +1,4 @@
-"""The workloads of a simulated world as facts."""
+"""Convert the simulated workloads to the `Workloads` model."""
 
 from __future__ import annotations
 
