@@ -505,7 +505,7 @@ async def test_a_node_whose_packages_are_lost_takes_pods_again() -> None:
 
     ended = await drive(cluster, planned(cluster, Target(kubernetes="1.37.0")), hook=Lost())
     assert (ended.outcome, world.runs("worker-1", "kubelet")) == ("failed", True)
-    assert "is not what its checksum says" in ended.why
+    assert "does not match its checksum" in ended.why
     assert not any(n.unschedulable for n in cluster.state().nodes)
 
 

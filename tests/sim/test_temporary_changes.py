@@ -299,7 +299,7 @@ def test_a_crash_around_every_effect_leaves_no_budget_open(how: str) -> None:
             except Crash:
                 crashes += 1
         assert ended.outcome == "done", ended.why
-        assert set(cluster.world.violations) <= {"shop/web has 0 pods ready, its budget asks 1"}
+        assert set(cluster.world.violations) <= {"shop/web has 0 pods ready, its PDB needs 1"}
         cut = {effect.name for _, effect in hook.cut if isinstance(effect, Effect)}
         assert {"always-allow", "evict", "give-back-always-allow"} <= cut
         evicted = Counter(c.target for c in cluster.world.changes if c.verb == "evict")
