@@ -25,7 +25,7 @@ from support_fleet import Launched, Site, asked
 
 SHIPPED = Path(__file__).parents[2] / "deploy" / "monitoring"
 RULES = SHIPPED / "pawl.rules.yml"
-SAMPLE = re.compile(r'^(pawl_\w+)\{((?:\w+="(?:[^"\\\n]|\\.)*",?)*)\} [-+.\de]+$')
+SAMPLE = re.compile(r'^(pawl_\w+)(?:\{((?:\w+="(?:[^"\\\n]|\\.)*",?)+)\})? [-+.\de]+$')
 
 
 def queries() -> list[str]:
@@ -50,9 +50,9 @@ def test_every_metric_of_rules_and_dashboard_is_told(tmp_path: Path) -> None:
     anyio.run(go)
     samples = [SAMPLE.fullmatch(line) for line in told if not line.startswith("#")]
     assert all(samples), told
-    assert 'pawl_cluster_state{cluster="failed",wave="failed",state="failed"} 1' in told
-    assert f'pawl_run_steps{{cluster="works"}} {len(works.plan.steps)}' in told
-    assert 'pawl_run_requests_failed_total{cluster="works",lane="api new"} 0' in told
+    assert 'pawl_cluster_state{cluster="failed",state="failed",wave="failed"} 1.0' in told
+    assert f'pawl_run_steps{{cluster="works"}} {len(works.plan.steps)}.0' in told
+    assert 'pawl_run_requests_failed_total{cluster="works",lane="api new"} 0.0' in told
     known = {line.split()[2] for line in told if line.startswith("# TYPE")}
     used = {name for query in queries() for name in re.findall(r"\bpawl_\w+", query)}
     assert used <= known

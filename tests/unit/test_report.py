@@ -10,7 +10,6 @@ import pytest
 from pawl.measure.reading import Judgement
 from pawl.model import events as e
 from pawl.model.actions import PointOfNoReturn, Preflight, SwapEtcdMember
-from pawl.model.page import STYLE
 from pawl.model.plan import Plan, Source, Step, Target
 from pawl.report import evidence as ev
 from pawl.report import html, markdown
@@ -279,7 +278,9 @@ def test_the_picture_alone_is_a_whole_document_that_fetches_nothing() -> None:
 
 def test_every_rule_of_the_style_is_closed() -> None:
     """Browsers take all that follows an open rule for a part of it, and draw it in black."""
-    assert STYLE.count("{") == STYLE.count("}")
+    page = html.render(model.build(PLAN, run(), None))
+    style = page.partition("<style>")[2].partition("</style>")[0]
+    assert style.count("{") == style.count("}") > 0
 
 
 def test_times_are_told_with_their_zone_and_another_day_by_its_date() -> None:

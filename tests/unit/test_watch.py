@@ -228,6 +228,11 @@ def test_an_address_is_written_to_only_in_a_domain_that_is_allowed() -> None:
 # -- metrics ---------------------------------------------------------------------------------
 
 
+def test_metric_labels_are_truncated() -> None:
+    text = exposition(after(seen("a", owner="x" * 500)), version="1.0", cluster="shop")
+    assert f'owner="{"x" * 200}"' in text
+
+
 def test_the_exposition_counts_and_escapes() -> None:
     state = after(seen("a", "b", owner='say "hi"\\\n'), seen("a", "b", owner="x", unread=True))
     delivered(state, [msgspec.structs.replace(notifications(after(seen("a")))[0], new=())])

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from pathlib import Path
 
 from pawl.measure import robust
 from pawl.measure.curve import Curve
 from pawl.measure.gates import shown
 from pawl.measure.reading import Reading
-from pawl.model.text import html as escape
+from pawl.model.page import render_template
 
 BARS = "▁▂▃▄▅▆▇█"
 WIDTH, HEIGHT = 320.0, 72.0
@@ -56,21 +57,21 @@ def svg(reading: Reading) -> str:
     low, high = bounds(reading)
     start = min(c.at[0] for c, _ in curves if c.at)
     end = max(c.at[-1] for c, _ in curves if c.at)
-    parts = []
-    if reading.limit is not None:
-        y = _y(reading.limit, low, high)
-        parts.append(f'<path class="bound" d="M0 {y:.1f}H{WIDTH:.0f}"/>')
+    limit_y = None if reading.limit is None else f"{_y(reading.limit, low, high):.1f}"
+    polylines = []
     for line, css in curves:
         points = " ".join(
             f"{_x(t, start, end):.1f},{_y(v, low, high):.1f}"
             for t, v in zip(line.at, line.values, strict=True)
         )
-        parts.append(f'<polyline class="{css}" points="{points}"><title>{_said(line, reading)}')
-        parts.append("</title></polyline>")
-    label = escape(f"{reading.gate} of {reading.group}: {reading.verdict}")
-    return (
-        f'<svg class="gate" viewBox="0 0 {WIDTH:.0f} {HEIGHT:.0f}" role="img" '
-        f'aria-label="{label}">{"".join(parts)}</svg>'
+        polylines.append((css, points, _said(line, reading)))
+    return render_template(
+        Path(__file__).parent / "templates" / "chart.svg",
+        width=f"{WIDTH:.0f}",
+        height=f"{HEIGHT:.0f}",
+        label=f"{reading.gate} of {reading.group}: {reading.verdict}",
+        limit_y=limit_y,
+        polylines=polylines,
     )
 
 
@@ -84,4 +85,4 @@ def _y(value: float, low: float, high: float) -> float:
 
 def _said(line: Curve, reading: Reading) -> str:
     top = shown(max(line.values), reading.unit) if line.values else ""
-    return escape(f"{line.subject}: up to {top}")
+    return f"{line.subject}: up to {top}"

@@ -1,34 +1,31 @@
-"""Numbers in Prometheus' text format (version 0.0.4).
-
-prometheus.io/docs/instrumenting/exposition_formats: label values escape backslash, quote and line
-feed.
-"""
+"""Serialize metrics in the Prometheus text format (version 0.0.4) with prometheus-client."""
 
 from __future__ import annotations
 
-CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
-LONGEST = 200
-"""Characters of a label's value that are kept: it may come from outside."""
-_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
+from collections.abc import Iterable
+
+from prometheus_client import Metric, generate_latest
+
+MAX_LABEL_LENGTH = 200
+"""Label values are truncated to this many characters, because they can come from the cluster."""
 
 
-class Exposition:
-    """Families of samples, one after the other. `common` labels stand on each sample."""
+def render_metrics(families: Iterable[Metric], **common_labels: str) -> str:
+    """Return the body of a `/metrics` response, with `common_labels` added to every sample."""
+    return generate_latest(_Snapshot(families, common_labels)).decode()
 
-    def __init__(self, **common: str) -> None:
-        self._common = common
-        self._lines: list[str] = []
-        self._name = ""
 
-    def family(self, name: str, kind: str, text: str) -> None:
-        """Begin a family: the samples that follow are of it."""
-        self._name = name
-        self._lines += (f"# HELP {name} {text}", f"# TYPE {name} {kind}")
+class _Snapshot:
+    """A Prometheus collector that yields precomputed metric families."""
 
-    def sample(self, value: float, **labels: str) -> None:
-        named = {**self._common, **labels}.items()
-        inside = ",".join(f'{k}="{v[:LONGEST].translate(_ESCAPES)}"' for k, v in named)
-        self._lines.append(f"{self._name}{{{inside}}} {value:.15g}")
+    def __init__(self, families: Iterable[Metric], common_labels: dict[str, str]) -> None:
+        self._families, self._common_labels = families, common_labels
 
-    def text(self) -> str:
-        return "\n".join(self._lines) + "\n"
+    def collect(self) -> Iterable[Metric]:
+        for family in self._families:
+            exported = Metric(family.name, family.documentation, family.type)
+            for sample in family.samples:
+                labels = {**self._common_labels, **sample.labels}
+                truncated = {name: value[:MAX_LABEL_LENGTH] for name, value in labels.items()}
+                exported.add_sample(sample.name, truncated, sample.value)
+            yield exported

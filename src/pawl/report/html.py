@@ -2,91 +2,68 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from pawl.measure import picture
 from pawl.measure.reading import WORST_FIRST
-from pawl.model.page import STYLE, card, page, table
+from pawl.model.page import render_template
 from pawl.model.plural import counted
-from pawl.model.text import html as escape
 from pawl.report.report import Report
 from pawl.report.svg import timeline
 from pawl.report.tables import TOLD, incident_heading, notes, tables, took
 
-
-def _tone(good: bool | None) -> str:
-    return {True: "good", False: "bad", None: "open"}[good]
-
-
 PICTURES = 24
+"""Maximum number of metric check charts in a report."""
+_TEMPLATES = Path(__file__).parent / "templates"
+_RESULT_CLASSES = {True: "good", False: "bad", None: "open"}
 
 
-def _pictures(r: Report) -> str:
-    """Return the charts of the metric checks, failed checks first."""
-    if r.gates is None:
-        return ""
-    drawn = [x for x in r.gates.readings if x.new and (x.verdict != "absent" or x.known)]
-    drawn.sort(key=lambda x: (WORST_FIRST.index(x.verdict), not x.known, x.gate))
-    figures = "".join(
-        f"<figure>{picture.svg(x)}<figcaption>{escape(x.verdict)}: {escape(x.why)}</figcaption>"
-        "</figure>"
-        for x in drawn[:PICTURES]
+def render(report: Report) -> str:
+    """Return the report as an HTML document."""
+    checks, redundancy = report.gates, report.redundancy
+    return render_template(
+        _TEMPLATES / "report.html",
+        title=f"{report.cluster}: {report.goal}",
+        byline=_byline(report),
+        verdict=report.verdict.sentence,
+        verdict_class=_RESULT_CLASSES[report.verdict.good],
+        redundancy=redundancy.sentence() if redundancy else None,
+        incidents=[
+            (incident_heading(incident, report.start), incident.detail.splitlines())
+            for incident in report.incidents
+        ],
+        indicators=[
+            (f.name, f.value, f.target, TOLD[f.ok], _RESULT_CLASSES[f.ok]) for f in report.figures
+        ],
+        **timeline(report),
+        checks_verdict=checks.verdict if checks else None,
+        checks_summary=checks.why if checks else "",
+        charts=_charts(report),
+        tables=[table for table in tables(report) if table.title != "Indicators"],
+        notes=notes(report),
+        follow_ups=report.follow_ups,
     )
-    return card(
-        f"Metric checks: {r.gates.verdict}, upgraded nodes compared with the control group",
-        f'<p class="meta">{escape(r.gates.why)}</p><div class="pics">{figures}</div>',
-    )
 
 
-def svg(r: Report) -> str:
+def svg(report: Report) -> str:
     """Return the timeline of a run as a standalone SVG document."""
-    opening, _, rest = timeline(r).partition(">")
-    namespaced = opening.replace("<svg", '<svg xmlns="http://www.w3.org/2000/svg"', 1)
-    ground = '<rect width="100%" height="100%" fill="var(--card)"/>'
-    return f"{namespaced}><style>{escape(STYLE)}</style>{ground}{rest}\n"
+    return render_template(_TEMPLATES / "timeline.svg", standalone=True, **timeline(report))
 
 
-def _about(r: Report) -> str:
-    plan, effects = (
-        (
-            f" · plan {escape(r.plan[:12])}",
-            f" · {r.effects} effects · resumed {counted(r.resumed, 'time')}",
-        )
-        if r.plan
-        else ("", "")
+def _byline(report: Report) -> str:
+    """Return the line below the title: the run, its plan, its operator and its duration."""
+    if not report.plan:
+        return f"Run {report.run} · {report.operator} · {took(report)}"
+    return (
+        f"Run {report.run} · plan {report.plan[:12]} · {report.operator} · {took(report)} · "
+        f"{report.effects} effects · resumed {counted(report.resumed, 'time')}"
     )
-    return f"Run {escape(r.run)}{plan} · {escape(r.operator)} · {took(r)}{effects}"
 
 
-def _incidents(r: Report) -> str:
-    if r.redundancy is None:
-        return ""
-    items = "".join(
-        f"<li><b>{escape(incident_heading(incident, r.start))}</b>"
-        + "".join(f"<br>{escape(line)}" for line in incident.detail.splitlines())
-        + "</li>"
-        for incident in r.incidents
-    )
-    listed = f"<ul>{items}</ul>" if items else "<p>None.</p>"
-    return card("Incidents", f"{listed}<p>{escape(r.redundancy.sentence())}</p>")
-
-
-def _follow_ups(r: Report) -> str:
-    items = "".join(f"<li>{escape(task)}</li>" for task in r.follow_ups)
-    return card("What you still have to do", f"<ul>{items}</ul>") if items else ""
-
-
-def render(r: Report) -> str:
-    tiles = "".join(
-        f'<div class="tile {_tone(f.ok)}"><b>{escape(f.value)}</b>{escape(f.name)}<br>'
-        f"<span>{TOLD[f.ok]}; target {escape(f.target)}</span></div>"
-        for f in r.figures
-    )
-    drawn = [card(t.title, table(t.head, t.rows)) for t in tables(r) if t.title != "Indicators"]
-    said = "".join(f"<li>{escape(n)}</li>" for n in notes(r))
-    return page(
-        f"{r.cluster}: {r.goal}",
-        f'<p class="meta">{_about(r)}</p>'
-        f'<div class="card verdict {_tone(r.verdict.good)}">{escape(r.verdict.sentence)}</div>'
-        f'{_incidents(r)}<div class="tiles">{tiles}</div>'
-        f"{card('Timeline', timeline(r))}"
-        f"{_pictures(r)}{''.join(drawn)}{card('Notes', f'<ul>{said}</ul>')}{_follow_ups(r)}",
-    )
+def _charts(report: Report) -> list[tuple[str, str]]:
+    """Return (SVG markup, caption) for each metric check, failed checks first."""
+    if report.gates is None:
+        return []
+    results = [x for x in report.gates.readings if x.new and (x.verdict != "absent" or x.known)]
+    results.sort(key=lambda x: (WORST_FIRST.index(x.verdict), not x.known, x.gate))
+    return [(picture.svg(x), f"{x.verdict}: {x.why}") for x in results[:PICTURES]]

@@ -1,4 +1,4 @@
-"""Draw the report's timeline as inline SVG.
+"""Lay out the report's timeline as SVG elements, which templates/timeline.svg renders.
 
 Steps, versions, probe lanes and etcd share one time axis. Colors are set through CSS classes, so
 that the page's light and dark themes apply.
@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
+from typing import NamedTuple
 
-from pawl.model.text import html as escape
 from pawl.report.evidence import STALL_MS
 from pawl.report.lanes import BUCKETS, Bucket
 from pawl.report.report import Report
@@ -20,6 +20,15 @@ ROW, LANE = 18.0, 54.0
 FLOOR_MS, CEILING_MS = 1.0, 10_000.0
 
 
+class Element(NamedTuple):
+    """One SVG element. Its values are unescaped; the template escapes them."""
+
+    tag: str
+    attributes: dict[str, str]
+    text: str = ""
+    tooltip: str = ""
+
+
 class Canvas:
     """A drawing area to which rows are added from top to bottom. `x` maps a time to the shared
     axis."""
@@ -27,28 +36,32 @@ class Canvas:
     def __init__(self, start: float, end: float) -> None:
         self.start, self.end = start, max(end, start + 1e-3)
         self.y = 22.0
-        self.parts: list[str] = []
+        self.parts: list[Element] = []
 
     def x(self, at: float) -> float:
         share = (at - self.start) / (self.end - self.start)
         return LEFT + min(max(share, 0.0), 1.0) * (WIDTH - LEFT - RIGHT)
 
+    def text(self, css: str, x: float, y: float, text: str) -> None:
+        self.parts.append(Element("text", {"class": css, "x": f"{x:.1f}", "y": f"{y:.1f}"}, text))
+
+    def path(self, css: str, commands: str, tooltip: str = "") -> None:
+        self.parts.append(Element("path", {"class": css, "d": commands}, tooltip=tooltip))
+
+    def rect(self, css: str, tooltip: str, **geometry: float) -> None:
+        attributes = {name: f"{value:.1f}" for name, value in geometry.items()}
+        self.parts.append(Element("rect", {"class": css, **attributes}, tooltip=tooltip))
+
     def label(self, text: str, height: float) -> None:
-        self.parts.append(
-            f'<text class="l" x="{LEFT - 8:.0f}" y="{self.y + height / 2 + 4:.1f}">'
-            f"{escape(text)}</text>"
-        )
+        self.text("l", LEFT - 8, self.y + height / 2 + 4, text)
 
     def bar(self, a: float, b: float, y: float, height: float, css: str, title: str) -> None:
         x = self.x(a)
-        self.parts.append(
-            f'<rect class="{css}" x="{x:.1f}" y="{y:.1f}" width="{max(self.x(b) - x, 1.5):.1f}" '
-            f'height="{height:.1f}" rx="2"><title>{escape(title)}</title></rect>'
-        )
+        self.rect(css, title, x=x, y=y, width=max(self.x(b) - x, 1.5), height=height, rx=2)
 
     def title(self, text: str) -> None:
         self.y += 14
-        self.parts.append(f'<text class="h" x="0" y="{self.y:.1f}">{escape(text)}</text>')
+        self.text("h", 0, self.y, text)
         self.y += 8
 
 
@@ -58,7 +71,8 @@ def level(ms: float) -> float:
     return math.log(clipped / FLOOR_MS) / math.log(CEILING_MS / FLOOR_MS)
 
 
-def timeline(r: Report) -> str:
+def timeline(r: Report) -> dict[str, object]:
+    """Return the `width`, `height` and `elements` of the timeline, as template values."""
     c = Canvas(r.start, r.end)
     c.title("Steps; thin bars are waits; times are UTC")
     groups: dict[tuple[str, str], list[int]] = {}
@@ -77,10 +91,8 @@ def timeline(r: Report) -> str:
         c.y += ROW
     for a in r.approvals:
         if a.at >= r.start:
-            c.parts.append(
-                f'<path class="ap" d="M{c.x(a.at):.1f} 30v{c.y - 30:.1f}">'
-                f"<title>{escape(f'{a.name} approved by {a.by}')}</title></path>"
-            )
+            line = f"M{c.x(a.at):.1f} 30v{c.y - 30:.1f}"
+            c.path("ap", line, f"{a.name} approved by {a.by}")
     if r.tracks:
         c.title("Versions")
         old = {t.changes[0].version for t in r.tracks}
@@ -95,10 +107,7 @@ def timeline(r: Report) -> str:
                 )
                 c.bar(change.at, end, c.y + 3, ROW - 6, css, f"{t.component} {change.version}")
                 if c.x(end) - c.x(change.at) > 60:
-                    c.parts.append(
-                        f'<text class="v" x="{c.x(change.at) + 4:.1f}" y="{c.y + 13:.1f}">'
-                        f"{escape(change.version)}</text>"
-                    )
+                    c.text("v", c.x(change.at) + 4, c.y + 13, change.version)
             c.y += ROW
     if r.measured:
         c.title(
@@ -122,10 +131,7 @@ def timeline(r: Report) -> str:
                 name = f"{leader.host or leader.member_id}, term {leader.term}"
                 c.bar(leader.at, end, c.y + 3, ROW - 6, "v1" if i % 2 else "v0", name)
                 if c.x(end) - c.x(leader.at) > 90:
-                    c.parts.append(
-                        f'<text class="v" x="{c.x(leader.at) + 4:.1f}" y="{c.y + 13:.1f}">'
-                        f"{escape(name)}</text>"
-                    )
+                    c.text("v", c.x(leader.at) + 4, c.y + 13, name)
             c.y += ROW
             for host in sorted({*e.ids_before, *e.ids_after}):
                 c.label(f"{host} down", ROW)
@@ -137,15 +143,15 @@ def timeline(r: Report) -> str:
         for hole in r.measured.holes:
             c.bar(hole.start, hole.end, 30, c.y - 30, "hole", "not measured")
             middle = (c.x(hole.start) + c.x(hole.end)) / 2
-            c.parts.append(f'<text class="t" x="{middle:.1f}" y="28">not measured</text>')
-    return _framed(c)
+            c.text("t", middle, 28, "not measured")
+    return {"width": f"{WIDTH:.0f}", "height": f"{c.y + 8:.0f}", "elements": _axis(c) + c.parts}
 
 
 def _lane(c: Canvas, name: str, buckets: Sequence[Bucket]) -> None:
     c.label(name if buckets else f"{name}: not measured", LANE)
     base = c.y + LANE - 4
     line = base - level(STALL_MS) * (LANE - 8)
-    c.parts.append(f'<path class="ref" d="M{LEFT} {line:.1f}H{WIDTH - RIGHT}"/>')
+    c.path("ref", f"M{LEFT} {line:.1f}H{WIDTH - RIGHT}")
     width = max((WIDTH - LEFT - RIGHT) / BUCKETS - 0.6, 1.0)
     for b in buckets:
         height = max((1.0 if b.failed else level(b.worst_ms)) * (LANE - 8), 1.0)
@@ -154,22 +160,15 @@ def _lane(c: Canvas, name: str, buckets: Sequence[Bucket]) -> None:
             f"{clock(b.at, c.start)} {name}: {b.requests} requests, slowest {b.worst_ms:.0f} ms, "
             + (f"{b.failed} failed" if b.failed else "none failed")
         )
-        c.parts.append(
-            f'<rect class="{css}" x="{c.x(b.at):.1f}" y="{base - height:.1f}" width="{width:.1f}" '
-            f'height="{height:.1f}"><title>{escape(tooltip)}</title></rect>'
-        )
+        c.rect(css, tooltip, x=c.x(b.at), y=base - height, width=width, height=height)
     c.y += LANE
 
 
-def _framed(c: Canvas) -> str:
-    grid: list[str] = []
+def _axis(c: Canvas) -> list[Element]:
+    """Return the grid lines and time labels, which are drawn behind the rows of the canvas."""
+    axis = Canvas(c.start, c.end)
     for i in range(7):
         at = c.start + (c.end - c.start) * i / 6
-        grid.append(
-            f'<path class="g" d="M{c.x(at):.1f} 22V{c.y:.1f}"/><text class="t" '
-            f'x="{c.x(at):.1f}" y="14">{clock(at, c.start)}</text>'
-        )
-    return (
-        f'<svg viewBox="0 0 {WIDTH:.0f} {c.y + 8:.0f}" role="img" '
-        f'aria-label="Timeline of the run">{"".join(grid + c.parts)}</svg>'
-    )
+        axis.path("g", f"M{c.x(at):.1f} 22V{c.y:.1f}")
+        axis.text("t", c.x(at), 14, clock(at, c.start))
+    return axis.parts

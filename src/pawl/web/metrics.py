@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 import pawl
-from pawl.model.exposition import Exposition
+from pawl.model.exposition import render_metrics
 from pawl.rules.predict import wall_seconds, worked_seconds
 from pawl.rules.run_view import RunView
 from pawl.web.board import Board
@@ -18,32 +21,49 @@ LANES = 50
 
 def exposition(board: Board) -> str:
     """Render the `/metrics` response of `pawl serve` in the Prometheus text format."""
-    out, now = Exposition(), time.time()
+    return render_metrics(_families(board))
+
+
+def _families(board: Board) -> Iterator[Metric]:
     clusters = list(board.clusters.values())
-    out.family("pawl_build_info", "gauge", "Version of pawl.")
-    out.sample(1, version=pawl.__version__)
+    build = GaugeMetricFamily("pawl_build_info", "Version of pawl.", labels=["version"])
+    build.add_metric([pawl.__version__], 1)
+    yield build
     if any(board.waves.values()):
-        name = "pawl_campaign_last_decision_timestamp_seconds"
-        out.family(name, "gauge", "Time of the last pass of the fleet scheduler.")
-        out.sample(board.decided)
-    out.family("pawl_cluster_state", "gauge", "Current state of the cluster (always 1).")
+        yield GaugeMetricFamily(
+            "pawl_campaign_last_decision_timestamp_seconds",
+            "Time of the last pass of the fleet scheduler.",
+            board.decided,
+        )
+
+    states = GaugeMetricFamily(
+        "pawl_cluster_state",
+        "Current state of the cluster (always 1).",
+        labels=["cluster", "wave", "state"],
+    )
     for c in clusters:
         wave = board.waves[c.name]
-        out.sample(1, cluster=c.name, wave=wave.name if wave else "", state=c.standing.kind)
-    _runs(out, clusters, now)
-    for name, text, value in (
-        ("pawl_run_requests_total", "Number of probe requests sent.", "requests"),
-        ("pawl_run_requests_failed_total", "Number of probe requests that failed.", "failed"),
-    ):
-        out.family(name, "counter", text)
-        for c in clusters:
-            for lane, sent in sorted(c.noticed.counted.items())[:LANES] if c.alive else ():
-                out.sample(getattr(sent, value), cluster=c.name, lane=lane)
-    return out.text()
+        states.add_metric([c.name, wave.name if wave else "", c.standing.kind], 1)
+    yield states
+    yield from _run_families(clusters, time.time())
+
+    labels = ["cluster", "lane"]
+    sent = CounterMetricFamily(
+        "pawl_run_requests_total", "Number of probe requests sent.", labels=labels
+    )
+    failed = CounterMetricFamily(
+        "pawl_run_requests_failed_total", "Number of probe requests that failed.", labels=labels
+    )
+    for c in clusters:
+        for lane, totals in sorted(c.noticed.counted.items())[:LANES] if c.alive else ():
+            sent.add_metric([c.name, lane], totals.requests)
+            failed.add_metric([c.name, lane], totals.failed)
+    yield sent
+    yield failed
 
 
-def _runs(out: Exposition, clusters: list[Watched], now: float) -> None:
-    """Add the metrics of unfinished runs. Prometheus retains the history of finished runs."""
+def _run_families(clusters: list[Watched], now: float) -> Iterator[Metric]:
+    """Yield the metrics of unfinished runs. Prometheus retains the history of finished runs."""
     started = [c for c in clusters if c.standing.steps and c.standing.run]
     runs = [(c.name, *pending) for c in started if (pending := c.to_do(now))]
     for name, text, value in (
@@ -65,9 +85,10 @@ def _runs(out: Exposition, clusters: list[Watched], now: float) -> None:
             lambda _, view: _progress(view),
         ),
     ):
-        out.family(name, "gauge", text)
+        family = GaugeMetricFamily(name, text, labels=["cluster"])
         for cluster, plan, view in runs:
-            out.sample(value(plan, view), cluster=cluster)
+            family.add_metric([cluster], value(plan, view))
+        yield family
 
 
 def _progress(view: RunView) -> float:

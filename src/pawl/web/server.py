@@ -11,6 +11,7 @@ from pathlib import Path
 from urllib.parse import parse_qsl, quote
 
 import anyio
+from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
@@ -28,7 +29,6 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from pawl.app.fleet.launch import Launcher
 from pawl.model.errors import PawlError
-from pawl.model.exposition import CONTENT_TYPE
 from pawl.model.settings.fleet import Fleet
 from pawl.web import metrics, orders, pages
 from pawl.web.access import Forbidden, Rights, Visitor, check_origin, may_scrape, rights, visitor
@@ -212,7 +212,7 @@ def application(
         return JSONResponse({"zone": seen.zone, **seen.noticed.curve()})
 
     async def serve_metrics(_: Request) -> Response:
-        return Response(metrics.exposition(board), media_type=CONTENT_TYPE)
+        return Response(metrics.exposition(board), media_type=CONTENT_TYPE_PLAIN_0_0_4)
 
     async def submit_action(request: Request) -> Response:
         name, what = request.path_params["name"], request.path_params["order"]

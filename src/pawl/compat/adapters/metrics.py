@@ -10,9 +10,10 @@ import contextlib
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
+from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4
+
 from pawl.model.endpoints import with_port
 from pawl.model.errors import ConfigError
-from pawl.model.exposition import CONTENT_TYPE
 
 SECONDS = 5.0
 MOST = 8_192
@@ -86,7 +87,7 @@ class MetricsServer:
             return _response("405 Method Not Allowed", "only GET is served here\n", head=False)
         match path:
             case b"/metrics":
-                status, body, content_type = "200 OK", self._body(), CONTENT_TYPE
+                status, body, content_type = "200 OK", self._body(), CONTENT_TYPE_PLAIN_0_0_4
             case b"/healthz":
                 status, body, content_type = "200 OK", "ok\n", "text/plain"
             case _:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
+from pawl.model.page import render_template
 from pawl.model.plural import counted
 from pawl.model.release_notes import Checklist, Judged, Verdict
 from pawl.model.similar_findings import merge_similar
-from pawl.model.text import html, plain
 from pawl.model.text import markdown as md
+from pawl.model.text import plain
 
 _ORDER: tuple[tuple[Verdict, str], ...] = (
     ("applies", "Applies to this cluster"),
@@ -80,39 +83,33 @@ def _entry(j: Judged) -> str:
 
 
 def page(checklist: Checklist) -> str:
-    rows = []
-    for verdict, title in _ORDER:
-        chosen = [j for j in checklist.judged if j.verdict == verdict]
-        if not chosen:
-            continue
-        rows.append(f"<h2>{title} ({len(chosen)})</h2>")
-        for j in chosen:
-            item = j.item
-            links = " ".join(
-                f'<a href="{link}">#{pr}</a>' for pr, link in zip(item.prs, item.links, strict=True)
-            )
-            checked = " checked" if j.acknowledged or verdict == "does not apply" else ""
-            facts = "".join(f"<li>{html(e)}</li>" for e in j.evidence)
-            ack = f"<p>acknowledged by {html(j.acknowledged)}</p>" if j.acknowledged else ""
-            rows.append(
-                f'<section class="{item.category.split()[0]}">'
-                f'<label><input type="checkbox"{checked}>'
-                f" <b>{item.category}</b> {html(item.text)}</label>"
-                f"<p><code>{item.id}</code> v{item.version} · {html(item.section)} {links} "
-                f"{html(', '.join(item.sigs))}</p><ul>{facts}</ul>{ack}</section>"
-            )
-    unread = "".join(f"<p class=urgent>Not read: {html(u)}</p>" for u in checklist.unread)
-    if checklist.manifests_unread:
-        names = "".join(f"<li>{html(message)}</li>" for message in _unread(checklist))
-        unread += f"<p class=urgent>{_manifests(checklist)}:</p><ul>{names}</ul>"
-    title = f"Kubernetes {checklist.source} to {checklist.target}"
-    return (
-        f"<!doctype html><html lang=en><meta charset=utf-8><title>{title}</title><style>"
-        "body{font:16px/1.45 system-ui,sans-serif;max-width:56rem;margin:2rem auto;padding:0 1rem}"
-        "section{border-left:4px solid #bbb;padding:.2rem 1rem;margin:1rem 0}"
-        "label{white-space:pre-line}"
-        ".urgent,.action,.security,.breaking{border-color:#c0392b}"
-        "p,ul{color:#555;font-size:.9rem;margin:.2rem 0}"
-        "</style>"
-        f"<h1>{title}</h1><p>{summary(checklist)}</p>{unread}{''.join(rows)}</html>\n"
+    """Return the checklist as a self-contained HTML page."""
+    return render_template(
+        Path(__file__).parent / "templates" / "checklist.html",
+        title=f"Kubernetes {checklist.source} to {checklist.target}",
+        summary=summary(checklist),
+        unreadable_sources=checklist.unread,
+        manifest_warning=_manifests(checklist) if checklist.manifests_unread else "",
+        manifest_errors=_unread(checklist),
+        sections=[
+            (heading, [_note_values(j) for j in checklist.judged if j.verdict == verdict])
+            for verdict, heading in _ORDER
+        ],
     )
+
+
+def _note_values(note: Judged) -> dict[str, object]:
+    """Return the template values for one release note."""
+    item = note.item
+    return {
+        "id": item.id,
+        "category": item.category,
+        "text": item.text,
+        "version": item.version,
+        "section": item.section,
+        "pull_requests": list(zip(item.prs, item.links, strict=True)),
+        "sigs": item.sigs,
+        "evidence": note.evidence,
+        "acknowledged_by": note.acknowledged,
+        "checked": bool(note.acknowledged) or note.verdict == "does not apply",
+    }

@@ -8,14 +8,13 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Sequence
+from pathlib import Path
 
 from pawl.compat.inventory.facts import Call
 from pawl.compat.inventory.report import Client, Inventory
 from pawl.model.findings import Finding
-from pawl.model.page import card, table
-from pawl.model.page import page as whole_page
+from pawl.model.page import render_template
 from pawl.model.plural import counted
-from pawl.model.text import html as escape
 from pawl.model.text import markdown as md
 
 COLUMNS = ("workload", "owner", "version", "chart", "client_go", "seen", "verdict", "next_move")
@@ -171,16 +170,11 @@ def _line(cells: Sequence[str]) -> str:
     return "| " + " | ".join(map(md, cells)) + " |"
 
 
-STYLE = """
-.blocker,.breaks{color:var(--bad);font-weight:600}.warning,.unsupported,.untested{color:var(--slow)}
-.supported{color:var(--good)}
-"""
-_WORDS = ("blocker", "warning", "breaks", "unsupported", "untested", "supported")
-
-
 def page(inventory: Inventory) -> str:
-    parts = [
-        card(title, table(heads, rows, marked=_WORDS)) for title, heads, rows in sections(inventory)
-    ]
-    intro = f'<p class="meta">{escape(summary(inventory))}.</p>'
-    return whole_page("Kubernetes API clients and add-ons", intro + "".join(parts), STYLE)
+    """Return the inventory as a self-contained HTML page."""
+    return render_template(
+        Path(__file__).parent / "templates" / "inventory.html",
+        title="Kubernetes API clients and add-ons",
+        summary=summary(inventory),
+        sections=sections(inventory),
+    )

@@ -6,53 +6,76 @@ Findings are exported as counts, because a label per finding would cause high ca
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
 from datetime import UTC, datetime
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from pawl.compat.watch.notifications import NOBODY
 from pawl.compat.watch.state import State
-from pawl.model.exposition import Exposition
+from pawl.model.exposition import render_metrics
 
 
 def exposition(state: State, *, version: str, cluster: str, deadline: str = "") -> str:
     """Render the `/metrics` response of `pawl watch` in the Prometheus text format."""
-    out = Exposition(cluster=cluster)
-    out.family("pawl_build_info", "gauge", "Version of pawl.")
-    out.sample(1, version=version)
-    out.family("pawl_watch_findings", "gauge", "Number of open findings.")
+    return render_metrics(_families(state, version, deadline), cluster=cluster)
+
+
+def _families(state: State, version: str, deadline: str) -> Iterator[Metric]:
+    build = GaugeMetricFamily("pawl_build_info", "Version of pawl.", labels=["version"])
+    build.add_metric([version], 1)
+    yield build
+
+    findings = GaugeMetricFamily(
+        "pawl_watch_findings",
+        "Number of open findings.",
+        labels=["severity", "code", "owner", "minor"],
+    )
     counts = Counter(
         (str(o.sighting.severity), o.sighting.code, o.sighting.owner or NOBODY, o.sighting.minor)
         for o in state.open.values()
     )
-    for (severity, code, owner, minor), count in sorted(counts.items()):
-        out.sample(count, severity=severity, code=code, owner=owner, minor=minor)
-    out.family(
-        "pawl_watch_untold_findings", "gauge", "Number of open findings with no notification sent."
+    for labels, count in sorted(counts.items()):
+        findings.add_metric(labels, count)
+    yield findings
+    yield GaugeMetricFamily(
+        "pawl_watch_untold_findings",
+        "Number of open findings with no notification sent.",
+        sum(not o.told for o in state.open.values()),
     )
-    out.sample(sum(not o.told for o in state.open.values()))
-    out.family("pawl_watch_rounds_total", "counter", "Number of cluster scans, by outcome.")
+
+    scans = CounterMetricFamily(
+        "pawl_watch_rounds_total", "Number of cluster scans, by outcome.", labels=["outcome"]
+    )
     for outcome in ("complete", "incomplete", "failed"):
-        out.sample(state.rounds.get(outcome, 0), outcome=outcome)
+        scans.add_metric([outcome], state.rounds.get(outcome, 0))
+    yield scans
     if state.last:
-        out.family(
-            "pawl_watch_last_round_timestamp_seconds", "gauge", "Time when the last scan finished."
+        yield GaugeMetricFamily(
+            "pawl_watch_last_round_timestamp_seconds",
+            "Time when the last scan finished.",
+            state.last.at,
         )
-        out.sample(state.last.at)
-        out.family("pawl_watch_last_round_seconds", "gauge", "Duration of the last scan.")
-        out.sample(state.last.seconds)
-        out.family(
-            "pawl_watch_unread_sources", "gauge", "Number of sources unavailable in the last scan."
+        yield GaugeMetricFamily(
+            "pawl_watch_last_round_seconds", "Duration of the last scan.", state.last.seconds
         )
-        out.sample(len(state.last.unread))
-    out.family(
+        yield GaugeMetricFamily(
+            "pawl_watch_unread_sources",
+            "Number of sources unavailable in the last scan.",
+            len(state.last.unread),
+        )
+
+    notifications = CounterMetricFamily(
         "pawl_watch_notifications_total",
-        "counter",
         "Number of notifications, by notifier and outcome.",
+        labels=["notifier", "outcome"],
     )
-    for outcome, notifications in (("delivered", state.delivered), ("failed", state.failed)):
-        for notifier, count in sorted(notifications.items()):
-            out.sample(count, notifier=notifier, outcome=outcome)
+    for outcome, by_notifier in (("delivered", state.delivered), ("failed", state.failed)):
+        for notifier, count in sorted(by_notifier.items()):
+            notifications.add_metric([notifier, outcome], count)
+    yield notifications
     if deadline:
         day = datetime.fromisoformat(deadline).replace(tzinfo=UTC)
-        out.family("pawl_watch_deadline_timestamp_seconds", "gauge", "Date of the planned upgrade.")
-        out.sample(day.timestamp())
-    return out.text()
+        yield GaugeMetricFamily(
+            "pawl_watch_deadline_timestamp_seconds", "Date of the planned upgrade.", day.timestamp()
+        )
