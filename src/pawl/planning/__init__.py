@@ -1,1 +1,1 @@
-"""From facts to a plan: its steps, their order, their time, and the ways back."""
+"""Builds upgrade and rollback plans from the observed cluster state."""

@@ -1,5 +1,8 @@
-"""The add-ons' part of a plan: kubeadm's after the last API server, those of pawl.yaml before all
-else or after the last node; and their ways back."""
+"""Plans add-on upgrades and their rollbacks.
+
+The add-ons that kubeadm manages are upgraded after the last API server. Add-ons that are configured
+in pawl.yaml are upgraded either at the start of the plan or after the last node.
+"""
 
 from __future__ import annotations
 
@@ -17,18 +20,22 @@ from pawl.planning.draft import Draft
 from pawl.rules import coredns
 from pawl.rules.add_ons import behind, going_along
 
-_ROLLING = "Its pods are replaced on all nodes, by its own rolling update."
+_ROLLING = "A rolling update replaces the add-on's pods on all nodes."
 
 
 def plan_kubeadms(draft: Draft, target: Version, *, nodes_change: bool) -> None:
-    """Add the step in which kubeadm writes its add-ons: where nodes go to `target`, or kube-proxy
-    is older. That asks the API through the load balancer, so it waits for the last API server."""
-    own = {a.workload for a in draft.config.add_ons}
-    earlier = [s.action.old for s in draft.steps if isinstance(s.action, UpgradeAddOns)]
+    """Add the step in which kubeadm upgrades kube-proxy and CoreDNS.
+
+    The step is needed if nodes are upgraded to `target` or if kube-proxy is older than `target`.
+    kubeadm calls the API through the load balancer, so the step follows the last API server.
+    """
+    configured = {a.workload for a in draft.config.add_ons}
+    earlier_images = [s.action.old for s in draft.steps if isinstance(s.action, UpgradeAddOns)]
     old = {
-        a.workload: a.images or earlier[0][a.workload]  # what an earlier hop writes is not known
+        a.workload: a.images
+        or earlier_images[0][a.workload]  # An earlier hop's images are unknown.
         for a in draft.state.add_ons
-        if a.workload in OF_KUBEADM and a.workload not in own and not a.kept_by_others
+        if a.workload in OF_KUBEADM and a.workload not in configured and not a.kept_by_others
     }
     if coredns.migration_obstacle(draft.state, target.minor_line):
         old.pop(coredns.WORKLOAD, None)
@@ -38,56 +45,58 @@ def plan_kubeadms(draft: Draft, target: Version, *, nodes_change: bool) -> None:
         draft.add(
             f"add-ons/{target}/kubeadm",
             UpgradeAddOns(host=host, target=str(target), old=old),
-            why=f"Has kubeadm upgrade {' and '.join(map(name_of, old))}, as no API server is "
-            "older now.",
-            risk="Their pods are replaced on all nodes, by their own rolling updates.",
+            why=f"Upgrades {' and '.join(map(name_of, old))} with kubeadm, now that all API "
+            "servers are upgraded.",
+            risk="Rolling updates replace the add-ons' pods on all nodes.",
             disruption=_disruption(draft, old),
         )
 
 
 def _disruption(draft: Draft, workloads: Collection[str]) -> str:
-    """Return who notices that the pods of these add-ons are replaced. With one worker in the lab,
-    requests through the load balancer failed for 6 s."""
+    """Describe the user impact of replacing the pods of these add-ons.
+
+    On a test cluster with a single worker, requests through the load balancer failed for 6 s.
+    """
     nodes = workers(draft.state)
     if KUBE_PROXY not in workloads or len(nodes) != 1:
         return "none"
     return (
-        f"{nodes[0]} is the only worker: a load balancer that asks its kube-proxy (port 10256) "
-        "has no node for some seconds"
+        f"{nodes[0]} is the only worker: a load balancer that health-checks its kube-proxy (port "
+        "10256) has no healthy backend for a few seconds"
     )
 
 
 def kubeadms_back(draft: Draft, action: UpgradeAddOns) -> None:
-    """Add a step for each add-on that kubeadm has given other images."""
+    """Add a rollback step for each add-on whose images kubeadm changed."""
     for workload, images in action.changed(draft.state).items():
         draft.add(
             f"add-ons/{action.target}/images/{name_of(workload)}",
             SetAddOnImages(workload=workload, images=images),
-            why=f"Gives it {', '.join(image for _, image in images)} again.",
+            why=f"Reverts the add-on's images to {', '.join(image for _, image in images)}.",
             risk=_ROLLING,
             disruption=_disruption(draft, (workload,)),
         )
 
 
 def plan_own(draft: Draft, when: Literal["before", "after"]) -> None:
-    """Add the steps for the add-ons of pawl.yaml whose turn it is, each with a soak."""
-    for own in going_along(draft.target, draft.config):
-        if own.when != when or not behind(own, draft.state):
+    """Add an install step and a soak for each add-on in pawl.yaml that is scheduled for `when`."""
+    for add_on in going_along(draft.target, draft.config):
+        if add_on.when != when or not behind(add_on, draft.state):
             continue
-        old = release_of(draft.state.add_on(own.workload))
+        old = release_of(draft.state.add_on(add_on.workload))
         action = InstallAddOn(
-            workload=own.workload, old=old, new=own.release, install=own.install, when=when
+            workload=add_on.workload, old=old, new=add_on.release, install=add_on.install, when=when
         )
         _install(draft, action)
         draft.add(
             f"{_part(action)}/soak",
             Soak(gate="add-on", seconds=draft.config.policy.soak.add_on),
-            why=f"Watches the cluster with the new {name_of(own.workload)}.",
+            why=f"Monitors the cluster with the new version of {name_of(add_on.workload)}.",
         )
 
 
 def own_back(draft: Draft, action: InstallAddOn) -> None:
-    """Add the step that installs the old release of an add-on of pawl.yaml."""
+    """Add the step that reinstalls the previous release of an add-on configured in pawl.yaml."""
     _install(draft, replace(action, old=action.new, new=action.old))
 
 
@@ -97,10 +106,10 @@ def _part(action: InstallAddOn) -> str:
 
 def _install(draft: Draft, action: InstallAddOn) -> None:
     command = shlex.join(with_version(action.install, action.new))
-    tried = "" if action.goes_back else f", after dry runs with {action.old} and {action.new}"
+    dry_runs = "" if action.goes_back else f", after dry runs with {action.old} and {action.new}"
     draft.add(
         f"{_part(action)}/install",
         action,
-        why=f"Runs on this machine{tried}: {command}",
+        why=f"Runs this command on the runner{dry_runs}: {command}",
         risk=_ROLLING,
     )

@@ -1,4 +1,4 @@
-"""API servers that a plan stops: who notices, and what their manifests get meanwhile."""
+"""Predicts the user impact of stopping an API server, and plans its graceful shutdown."""
 
 from __future__ import annotations
 
@@ -20,51 +20,55 @@ QUORUM_LOST = (
 
 
 def disruption(host: str, state: ClusterState, config: Config) -> str:
-    """Return who notices that the API server of a host restarts."""
+    """Describe the user impact of restarting the API server on `host`."""
     balancer = config.load_balancer
     if len(state.api_servers) == 1:
-        return "the API is down for the restart"
+        return "the API is down during the restart"
     if balancer is None:
-        return f"whoever connects to {host} itself waits until it is back"
+        return f"clients that connect directly to {host} wait until the restart is complete"
     if balancer.kind == "local":
-        return "new connections go to another API server, kept ones end"
-    moves = (  # measured with kube-vip: docs/kubeadm.md
-        f"if {balancer.address} is on this machine it moves first: requests wait for some seconds, "
-        "and writes that are under way fail"
+        return "existing connections are closed, and new ones go to another API server"
+    failover = (  # measured with kube-vip: docs/kubeadm.md
+        f"if this host holds the virtual IP {balancer.address}, the address fails over first: "
+        "requests are delayed by a few seconds, and in-flight writes fail"
     )
     if balancer.kind == "address":
-        return moves
+        return failover
     if balancer.kind != "health":
-        return "none through the load balancer: drained before the stop, back when ready"
-    told = _leaves_by_itself(state.installed(host, API_SERVER), balancer)
-    return f"{told}; {moves}" if balancer.address else told
+        return "none through the load balancer: the server is drained first and re-added when ready"
+    impact = _leaves_by_itself(state.installed(host, API_SERVER), balancer)
+    return f"{impact}; {failover}" if balancer.address else impact
 
 
 def with_others(told: str, host: str, state: ClusterState, config: Config) -> str:
-    """Return `told`, which says that the API server of a host restarts with something else, and who
-    notices it."""
+    """Extend the impact description `told` with the impact of an API server restart.
+
+    This applies to steps that restart the API server on `host` together with another component.
+    """
     balancer = config.load_balancer
     if len(state.api_servers) > 1 and balancer and balancer.driven and not balancer.address:
-        return f"{told}, out of the load balancer meanwhile"
+        return f"{told}, while the host is out of the load balancer"
     return f"{told}: {disruption(host, state, config).removeprefix('none: ')}"
 
 
 def _leaves_by_itself(server: Installed, balancer: LoadBalancerConfig) -> str:
-    """Return who notices, where the load balancer finds out that a server is not ready."""
+    """Describe the user impact when only the load balancer's health check removes a server."""
     if balancer.misses_shutdown:
         return graceful_stop.missed_shutdown_impact(balancer)
-    serves = graceful_stop.serves_on(server)
-    if serves >= balancer.detection_time:
-        return f"none: it leaves the load balancer by its shutdown delay of {serves:g} s"
+    delay = graceful_stop.serves_on(server)
+    if delay >= balancer.detection_time:
+        return f"none: the load balancer removes the server during its {delay:g} s shutdown delay"
     return (
-        f"new connections may be refused for up to {balancer.detection_time - serves:g} s, until "
-        "the load balancer notices; kept ones end"
+        f"new connections may be refused for up to {balancer.detection_time - delay:g} s, until "
+        "the load balancer's health check fails; existing connections are closed"
     )
 
 
 def longer(action: AnyAction, state: ClusterState) -> float:
-    """Return the seconds by which the API server that a step stops serves on for longer than those
-    did by which steps were measured (`RollApiServer.SECONDS`)."""
+    """Return the extra seconds that a step takes because of an API server's shutdown delay.
+
+    The baseline (`RollApiServer.SECONDS`) was measured with a delay of `graceful_stop.DRAINED`.
+    """
     if not action.leaves_balancer(state):
         return 0.0
     host = action.on(state) if isinstance(action, Swap) else action.host
@@ -73,21 +77,24 @@ def longer(action: AnyAction, state: ClusterState) -> float:
 
 
 def lacking(action: AnyAction, state: ClusterState, config: Config) -> GracefulStop | None:
-    """Return what the manifest of an API server lacks that the step takes away; None where that is
-    nothing. A single one gets no delay: each outage would last as much longer."""
+    """Return the graceful shutdown settings to add to the manifest of an API server that stops.
+
+    Return None if the step stops no API server pod or if no setting is missing. A cluster's only
+    API server gets no shutdown delay, because the delay would extend every outage.
+    """
     server = state.installed(action.host, API_SERVER)
-    away = server.pod and not action.during(state).installed(action.host, API_SERVER).up
-    if not away or len(state.api_servers) == 1:
+    stops = server.pod and not action.during(state).installed(action.host, API_SERVER).up
+    if not stops or len(state.api_servers) == 1:
         return None
-    runs = [server.version]
+    versions = [server.version]
     if isinstance(action, RollApiServer):
-        runs += [action.source, action.target]
-    known = [minor for text in runs if (minor := minor_of(text))]
-    return graceful_stop.lacking(server, config.load_balancer, min(known)) if known else None
+        versions += [action.source, action.target]
+    minors = [minor for text in versions if (minor := minor_of(text))]
+    return graceful_stop.lacking(server, config.load_balancer, min(minors)) if minors else None
 
 
 def written(state: ClusterState, host: str, more: GracefulStop) -> ClusterState:
-    """Return the facts once an API server's manifest has that."""
+    """Return the cluster state after adding shutdown settings to the API server on `host`."""
     server = state.installed(host, API_SERVER)
     return edits.installed(
         state,

@@ -30,9 +30,9 @@ def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
     """Return the state with the leaders and cordons of `source`, and without newer workers."""
     if source is None:
         return state
-    led = source.leaders
-    if any(m.host == led.get("etcd") for m in state.voters):
-        state = edits.leader(state, led["etcd"])
+    planned_leaders = source.leaders
+    if any(m.host == planned_leaders.get("etcd") for m in state.voters):
+        state = edits.leader(state, planned_leaders["etcd"])
 
     def cordoned_as_before(node: Node) -> Node:
         if marks.ours(node):
@@ -42,9 +42,11 @@ def as_planned(state: ClusterState, source: Source | None) -> ClusterState:
     return replace(
         state,
         controllers=tuple(
-            replace(c, leader=c.host == led.get(c.component)) for c in state.controllers
+            replace(c, leader=c.host == planned_leaders.get(c.component)) for c in state.controllers
         ),
-        balancer=tuple(replace(b, holds=b.host == led.get(ADDRESS)) for b in state.balancer),
+        balancer=tuple(
+            replace(b, holds=b.host == planned_leaders.get(ADDRESS)) for b in state.balancer
+        ),
         nodes=tuple(
             cordoned_as_before(n)
             for n in state.nodes

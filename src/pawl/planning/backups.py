@@ -1,9 +1,9 @@
-"""Snapshots in a plan: one before etcd is touched, and one right before each point of no return.
+"""Plans etcd snapshots: one before etcd changes, and one before each point of no return.
 
-After a point of no return the nearest way back may be that snapshot, so it must be there, proven,
-and hold all but the last minutes. `ways_back.ways.with_exits` names a snapshot only where a step of
-the same plan has made it before; where the approval comes late, `steps.backup.renewed`
-makes a new one.
+After a point of no return, restoring that snapshot may be the only rollback path, so the snapshot
+must exist, be verified, and lack at most the last few minutes of writes.
+`ways_back.ways.with_exits` refers to a snapshot only if an earlier step of the same plan takes it.
+If the approval is delayed, `steps.backup.renewed` takes a new snapshot.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from pawl.planning.draft import Draft
 
 
 def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
-    """Add a snapshot of etcd, read from `prefer` where that member is healthy."""
+    """Add a step that takes an etcd snapshot, from the member on host `prefer` if it is healthy."""
     host = _source(draft.state, prefer)
     if not host:
         draft.refuse(
-            "No etcd member is healthy, so no snapshot can be made: bring etcd back first.", "P002"
+            "Cannot take a snapshot because no etcd member is healthy. Repair etcd first.", "P002"
         )
         return
     draft.add(
@@ -29,7 +29,10 @@ def back_up(draft: Draft, step: str, why: str, prefer: str = "") -> None:
 
 
 def _source(state: ClusterState, prefer: str) -> str:
-    """Return a healthy follower, so that the leader does not pay for the read; else the leader."""
+    """Return the host to take a snapshot from, or "" if no member is healthy.
+
+    Unless `prefer` is healthy, choose a follower, which keeps the read load off the leader.
+    """
     healthy = sorted((m for m in state.voters if m.healthy), key=lambda m: (m.leader, m.host))
     if any(m.host == prefer for m in healthy):
         return prefer
@@ -39,12 +42,20 @@ def _source(state: ClusterState, prefer: str) -> str:
 def point_of_no_return(
     draft: Draft, base: str, action: PointOfNoReturn, more: str = "", prefer: str = ""
 ) -> None:
-    """Add the point of no return, with a snapshot right before it. `more`: what else to say."""
+    """Add a point of no return, preceded by an etcd snapshot.
+
+    Args:
+        draft: The plan to extend.
+        base: The prefix of the step IDs.
+        action: The point of no return.
+        more: Text to append to the step's description.
+        prefer: The preferred host to take the snapshot from.
+    """
     if not draft.steps or not isinstance(draft.steps[-1].action, BackupEtcd):
         back_up(
             draft,
             f"{base}/backup-before-{action.approval}",
-            "Saves a snapshot once more: what was written until now can be restored.",
+            "Takes another etcd snapshot, so that all writes up to this point can be restored.",
             prefer,
         )
     why = f"{action.loses} {more}".rstrip()

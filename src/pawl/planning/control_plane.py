@@ -1,21 +1,22 @@
-"""The control-plane part of a plan: API servers, the two-step finish, then the controllers.
+"""Plans the control plane upgrade: API servers, finalization, and then the controllers.
 
-Two steps, where the binary can emulate its predecessor (1.32 on): every API server first runs the
-new binary as the old minor (`--emulated-version`), then soaks, and only after an approval runs as
-itself. Until that finish the old binary is an open way back, because nothing was served or stored
-that it does not know.
+If the new binary can emulate the previous minor version (1.32 and later), the upgrade has two
+steps. Every API server first runs the new binary with `--emulated-version` set to the old minor.
+After a soak and an approval, pawl finalizes the upgrade by ending the emulation. Until then, a
+rollback to the old binary is safe, because nothing unknown to it has been served or stored.
 
 Without emulation, one canary API server is upgraded first and soaks (`pawl.rules.canary`). The
 point of no return comes before the second API server.
 
-kube-controller-manager, kube-scheduler and cloud-controller-manager wait for the finish of *every*
-API server. The skew policy forbids them to be newer than what the oldest API server emulates
-(KEP-4330), and they gain nothing from going earlier; at one minor older they are always legal.
-Where they ask the API server beside them alone, they may share its restart (`control_plane_nodes`).
+kube-controller-manager, kube-scheduler and cloud-controller-manager are upgraded after *every* API
+server is finalized. The skew policy forbids them to be newer than the version that the oldest API
+server emulates (KEP-4330), and always allows them to be one minor older, so an earlier upgrade has
+no benefit. Controllers that connect only to their local API server may share its restart
+(`control_plane_nodes`).
 
-A replaced control-plane machine brings all components at once. So there the controllers emulate
-the old minor as well, and finish after the API servers; without emulation such a machine would
-bring a controller-manager newer than the oldest API server, which is refused.
+Replacing a control plane machine upgrades all of its components at once. In that case the
+controllers also emulate the old minor and are finalized after the API servers. Replacement without
+emulation is refused, because the new controller manager would be newer than the oldest API server.
 """
 
 from __future__ import annotations
@@ -52,35 +53,41 @@ Versions = Mapping[tuple[str, str], Version]
 
 
 def plan_control_plane(draft: Draft, target: Version) -> None:
-    """Add all steps that bring API servers and controllers to `target`, one minor up at most."""
+    """Add the steps that move API servers and controllers to `target`, at most one minor up."""
     versions = [v for a in draft.state.api_servers if (v := version_of(API_SERVER, a, draft.state))]
     if not versions:
-        draft.refuse("No API server's version could be read: fix `pawl status` first.", "P002")
+        draft.refuse(
+            "Cannot determine the version of any API server. Fix the errors that `pawl status` "
+            "reports first.",
+            "P002",
+        )
         return
-    if why := apart("API servers", versions, target):
-        draft.refuse(why)
+    if problem := apart("API servers", versions, target):
+        draft.refuse(problem)
         return
     if target < max(versions):
         servers = [(API_SERVER, a.host) for a in draft.state.api_servers]
         controllers = [(c.component, c.host) for c in draft.state.controllers]
         go_back(draft, dict.fromkeys((*servers, *controllers), target))
-        run = [version_of(c.component, c, draft.state) for c in draft.state.controllers]
-        if any(v is not None and v < target for v in run):  # somebody has upgraded API servers only
+        running = [version_of(c.component, c, draft.state) for c in draft.state.controllers]
+        if any(
+            v is not None and v < target for v in running
+        ):  # Only the API servers were upgraded.
             _stage(draft, target)
             _controllers(draft, target)
         return
     old = _oldest_effective(draft.state, versions)
-    already = _any_at(draft.state, target.minor_line)
-    two_step = draft.target.two_step and skew.can_emulate(target, old) and not already
+    finalizing = _any_at(draft.state, target.minor_line)
+    two_step = draft.target.two_step and skew.can_emulate(target, old) and not finalizing
     emulate = str(old) if two_step else ""
-    crossing = old < target.minor_line
-    gives_up_address = _gives_up_address(draft.state, target)
+    is_minor_upgrade = old < target.minor_line
+    vip_holders = _gives_up_address(draft.state, target)
     if draft.target.control_plane_strategy == "replace":
-        if crossing and not two_step and not already:
+        if is_minor_upgrade and not two_step and not finalizing:
             draft.refuse(
-                f"Replacing control-plane machines would bring a controller-manager of "
-                f"{target.minor_line} beside API servers of {old}: use --strategy "
-                "control-plane=in-place, or the two-step upgrade.",
+                f"Replacing control plane machines would run a {target.minor_line} controller "
+                f"manager against {old} API servers, which violates the skew policy. Use "
+                "--strategy control-plane=in-place, or the two-step upgrade.",
                 "P003",
             )
             return
@@ -91,7 +98,7 @@ def plan_control_plane(draft: Draft, target: Version) -> None:
             _plan_canary(draft, target)
         _swap_all(draft, target, emulate)
         plan_config_update(draft, "control-plane")
-    _finish(draft, target, old, gives_up_address)
+    _finish(draft, target, old, vip_holders)
     _controllers(draft, target)
 
 
@@ -101,7 +108,7 @@ def _oldest_effective(state: ClusterState, versions: list[Version]) -> Minor:
 
 
 def _any_at(state: ClusterState, minor: Minor) -> bool:
-    """Return whether an API server serves as `minor` already, so that the finish has begun."""
+    """Return whether any API server already serves `minor`, which means finalization has begun."""
     return any((m := effective(a, state)) is not None and m >= minor for a in state.api_servers)
 
 
@@ -110,9 +117,10 @@ def _names(state: ClusterState) -> tuple[str, ...]:
 
 
 def _hosts(state: ClusterState) -> list[ApiServer]:
-    """Return the API servers in the order of work: interrupted and unready ones first.
+    """Return the API servers in upgrade order, with interrupted and unready servers first.
 
-    Who holds an address that moves comes last: so it moves once, to one that is done.
+    The holder of the virtual IP comes last, so that the address fails over only once, to a server
+    that is already upgraded.
     """
     return sorted(
         state.api_servers,
@@ -125,16 +133,15 @@ def _hosts(state: ClusterState) -> list[ApiServer]:
 
 
 def _gives_up_address(state: ClusterState, target: Version) -> set[str]:
-    """Return who has an address that moves, and loses it in the swap to `target`."""
+    """Return the hosts that hold the virtual IP and will lose it when upgraded to `target`."""
     behind = (a for a in state.api_servers if version_of(API_SERVER, a, state) != target)
     return {a.host for a in behind if state.holds_address(a.host)}
 
 
 def _stage(draft: Draft, target: Version) -> None:
-    """Plan to put the new binaries on the control planes.
+    """Add the steps that stage the new binaries on the control plane hosts.
 
-    If etcd soaks and runs on hosts of its own, that happens during the soak, so that nobody waits
-    for the uploads.
+    If etcd runs on separate hosts and has a soak, the uploads run during that soak to save time.
     """
     earlier = None
     stacked = {m.host for m in draft.state.members} & {a.host for a in draft.state.api_servers}
@@ -142,17 +149,17 @@ def _stage(draft: Draft, target: Version) -> None:
         earlier, draft.before_soak = draft.before_soak, None
     with draft.side_by_side(earlier):
         for server in sorted(draft.state.api_servers, key=lambda a: a.host):
-            there: dict[str, ApiServer | Controller | Node] = {API_SERVER: server}
-            there |= {c.component: c for c in draft.state.controllers if c.host == server.host}
+            components: dict[str, ApiServer | Controller | Node] = {API_SERVER: server}
+            components |= {c.component: c for c in draft.state.controllers if c.host == server.host}
             if node := shares_restart(draft, server.host, target):
-                there["kubelet"] = node
-            for component, fact in sorted(there.items()):
+                components["kubelet"] = node
+            for component, fact in sorted(components.items()):
                 if version_of(component, fact, draft.state) != target:
                     draft.stage("control-plane", server.host, component, target, BEFORE_A_STOP)
 
 
 def _beside(state: ClusterState, host: str) -> list[str]:
-    """Return the controllers on the host of an API server."""
+    """Return the names of the controllers that run on `host`."""
     return sorted(c.component for c in state.controllers if c.host == host)
 
 
@@ -207,40 +214,41 @@ def _plan_canary(draft: Draft, target: Version) -> None:
 
 def _swap_all(draft: Draft, target: Version, emulate: str) -> None:
     for server in _hosts(draft.state):
-        now = version_of(API_SERVER, server, draft.state)
-        if now is None or now <= target:
+        current = version_of(API_SERVER, server, draft.state)
+        if current is None or current <= target:
             _renew(draft, server, target)
             _swap(draft, server, target, emulate)
 
 
 def _renew(draft: Draft, server: ApiServer, target: Version) -> None:
-    """Plan to renew certificates that are due, right before a restart that picks them up."""
+    """Add a step that renews expiring certificates just before the restart that loads them."""
     host = draft.state.host(server.host)
     due = renewal.due(host, draft.state, draft.target, draft.config) if host else ()
     if due:
         draft.add(
             f"control-plane/{target}/renew/{server.host}",
             RenewCertificates(host=server.host),
-            why="Its components restart in the next steps, and take up new certificates then.",
-            risk="kubeadm signs with the authorities on the host.",
+            why="Renews the host's certificates. Its components load them when they restart in "
+            "the next steps.",
+            risk="kubeadm signs the certificates with the CAs on the host.",
         )
 
 
 def _swap(draft: Draft, server: ApiServer, target: Version, emulate: str) -> None:
-    now = version_of(API_SERVER, server, draft.state)
-    acts_as = effective(server, draft.state)
-    if now == target and acts_as is not None and acts_as < target.minor_line:
-        emulate = str(acts_as)  # already swapped; only the finish is left
+    current = version_of(API_SERVER, server, draft.state)
+    served = effective(server, draft.state)
+    if current == target and served is not None and served < target.minor_line:
+        emulate = str(served)  # Already upgraded; only finalization remains.
     draft.add(
         f"control-plane/{target}/swap/{server.host}",
         SwapApiServer(
             host=server.host,
-            source=str(now) if now else "",
+            source=str(current) if current else "",
             target=str(target),
             emulate=emulate,
         ),
-        why=f"Restarts the API server with the new binary, which emulates {emulate}: nothing new "
-        "is served or stored yet."
+        why=f"Restarts the API server with the new binary, emulating {emulate}. It does not serve "
+        "or store new APIs yet."
         if emulate
         else "Restarts the API server with the new binary.",
         disruption=disruption(server.host, draft.state, draft.config),
@@ -256,7 +264,7 @@ def _replace(draft: Draft, target: Version, emulate: str) -> None:
         host = draft.state.host(server.host)
         pool = host.pool if host else "default"
         name = marks.successor(server.host, str(target))
-        if name == server.host:  # it was made for this release, and went back to an older binary
+        if name == server.host:  # Created for this release, then rolled back in place.
             for component in (API_SERVER, *_beside(draft.state, server.host)):
                 draft.stage("control-plane", server.host, component, target)
             _swap(draft, server, target, emulate)
@@ -272,29 +280,31 @@ def _replace(draft: Draft, target: Version, emulate: str) -> None:
                 replaces=server.host,
                 source=source,
             ),
-            why="Makes a machine that takes the place of the old one: it is checked first, and "
-            "then in the load balancer.",
-            risk="A new machine needs room at the provider.",
+            why="Creates the replacement machine, verifies it, and adds it to the load balancer.",
+            risk="The provider must have capacity for an additional machine.",
         )
         draft.add(
             f"control-plane/{target}/retire/{server.host}",
             RetireControlPlane(host=server.host, successor=name, source=source),
-            why="Takes it out of the load balancer, lets its requests end, and removes it.",
+            why="Removes the old machine from the load balancer, waits for its requests to "
+            "complete, and deletes it.",
             disruption=disruption(server.host, draft.state, draft.config),
         )
 
 
 def _finish(draft: Draft, target: Version, old: Minor, gave_up_address: set[str]) -> None:
-    """Plan to end the emulation of the old minor, in the reverse order of the swaps.
+    """Add the steps that end the emulation of the old minor, in reverse upgrade order.
 
-    Clients keep a connection until its server ends it, so the server that restarted last has almost
-    none. With three servers, a kept connection (and each watch on it) is then ended 2.8 times in
-    both rounds together instead of 3.6 times. But a member of etcd that leads, and restarts too,
-    comes late: its lead then moves once, to one that is done.
+    Clients keep a connection until the server closes it, so the most recently restarted server has
+    almost no connections. With three servers, reversing the order interrupts a long-lived
+    connection (and each watch on it) 2.8 times on average over both rounds, instead of 3.6 times. A
+    host whose restart includes the etcd leader comes late, so that leadership moves only once, to a
+    finalized host.
 
-    So does who holds an address that moves. Nobody can tell who will after the swaps, but not the
-    one that gave it up in the last of them: that comes first, so that the address finds one that is
-    done. Among three it then moves 1.25 times on average, and 1.9 times with that one last.
+    The holder of the virtual IP also comes late. The holder after the first round cannot be
+    predicted, but it is not the host that lost the address at the end of that round. That host goes
+    first, so that the address can fail over to a finalized host. With three servers, the address
+    then moves 1.25 times on average, compared with 1.9 times if that host goes last.
     """
 
     def leads(host: str) -> bool:
@@ -331,16 +341,16 @@ def _finish(draft: Draft, target: Version, old: Minor, gave_up_address: set[str]
                 seconds=draft.config.policy.soak.control_plane,
                 guards=guards,
             ),
-            why=f"Watches the cluster. As long as all API servers emulate {old}, they can go back "
-            "to the old binary.",
+            why=f"Monitors the cluster. While all API servers emulate {old}, they can be rolled "
+            "back to the old binary.",
         )
         point_of_no_return(
             draft,
             f"control-plane/{target}",
             PointOfNoReturn(
                 approval=FINISH,
-                loses=f"From then on API servers serve and store {target.minor_line}: the {old} "
-                "binary is no longer a safe way back.",
+                loses=f"After this step, the API servers serve and store {target.minor_line} APIs, "
+                f"and a rollback to the {old} binary is no longer safe.",
                 guards=guards,
             ),
         )
@@ -351,29 +361,29 @@ def _finish(draft: Draft, target: Version, old: Minor, gave_up_address: set[str]
         draft.add(
             f"control-plane/{target}/finish/{server.host}",
             FinishEmulation(host=server.host, target=str(target)),
-            why=f"Restarts the API server without emulation: it serves {target.minor_line} now.",
+            why=f"Restarts the API server without emulation, so it serves {target.minor_line}.",
             disruption=disruption(server.host, draft.state, draft.config),
         )
 
 
 def _controllers(draft: Draft, target: Version) -> None:
     for component in CONTROLLERS:
-        mine = [c for c in draft.state.controllers if c.component == component]
-        for c in sorted(mine, key=lambda c: (c.healthy, c.leader, c.host)):
-            now = version_of(c.component, c, draft.state)
-            if now is not None and now > target:
+        instances = [c for c in draft.state.controllers if c.component == component]
+        for c in sorted(instances, key=lambda c: (c.healthy, c.leader, c.host)):
+            current = version_of(c.component, c, draft.state)
+            if current is not None and current > target:
                 continue
             draft.add(
                 f"control-plane/{target}/{component}/{c.host}",
                 SwapController(
                     component=component,
                     host=c.host,
-                    source=str(now) if now else "",
+                    source=str(current) if current else "",
                     target=str(target),
                 ),
-                why="Restarts it with the new binary, as all API servers serve the new minor now. "
-                "The holder of the Lease comes last.",
-                disruption="control loops pause for some seconds, until another has the Lease",
+                why="Restarts the component with the new binary, now that all API servers serve "
+                "the new minor version. The leader is upgraded last.",
+                disruption="control loops pause for a few seconds, until a new leader is elected",
             )
 
 
@@ -388,16 +398,16 @@ def go_back(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
         best_effort: Roll back a canary API server although it serves a newer minor.
     """
     state = draft.state
-    beyond = [
+    too_new = [
         a.host
         for a in state.api_servers
         if (target := to.get((API_SERVER, a.host))) is not None
         and (m := effective(a, state)) is not None
         and m > target.minor_line
     ]
-    if beyond and not best_effort:
+    if too_new and not best_effort:
         draft.refuse(
-            f"API server {', '.join(beyond)} already serves a newer minor than "
+            f"API server {', '.join(too_new)} already serves a newer minor than "
             f"{min(to.values()).minor_line}, so the old binary might not be able to read all "
             "stored data. Run `pawl rollback` to list the rollback paths of the upgrade run.",
             "P005",
@@ -410,7 +420,7 @@ def go_back(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
             _old_machine_again(draft, old, host)
             retired.add(host)
         elif old:
-            _retire(draft, old, host, "It was being retired, and has left the balancer already.")
+            _retire(draft, old, host, "Completes the removal of a machine that is out of service.")
     remaining = {(name, host): old for (name, host), old in to.items() if host not in retired}
     # Controllers must not be newer than an API server, so they normally roll back first. A canary
     # is a minor ahead of them already, and would be two ahead after their rollback.
@@ -422,18 +432,18 @@ def go_back(draft: Draft, to: Versions, *, best_effort: bool = False) -> None:
 def _roll_back_controllers(draft: Draft, state: ClusterState, to: Versions) -> None:
     for component in CONTROLLERS:
         for c in state.controllers:
-            now, target = version_of(c.component, c, state), to.get((component, c.host))
-            if c.component == component and now and target and now > target:
-                _swap_back(draft, c, now, target)
+            current, target = version_of(c.component, c, state), to.get((component, c.host))
+            if c.component == component and current and target and current > target:
+                _swap_back(draft, c, current, target)
 
 
 def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> None:
     for server in _hosts(state):
-        now, target = version_of(API_SERVER, server, state), to.get((API_SERVER, server.host))
+        current, target = version_of(API_SERVER, server, state), to.get((API_SERVER, server.host))
         if target is None:
             continue
-        action = SwapApiServer(host=server.host, source=str(now or ""), target=str(target))
-        if now == target and action.reached(draft.state):
+        action = SwapApiServer(host=server.host, source=str(current or ""), target=str(target))
+        if current == target and action.reached(draft.state):
             continue
         serves = effective(server, state)
         draft.stage("control-plane", server.host, API_SERVER, target)
@@ -442,18 +452,20 @@ def _roll_back_api_servers(draft: Draft, state: ClusterState, to: Versions) -> N
             action,
             why="Restarts the canary API server with the old binary (best effort)."
             if serves and serves > target.minor_line
-            else "Back to the old binary, which knows everything that was stored meanwhile.",
+            else "Restarts the API server with the old binary, which can read all stored data.",
             disruption=disruption(server.host, draft.state, draft.config),
         )
 
 
 def _old_machine_again(draft: Draft, old: str, new: str) -> None:
-    """Let the old machine serve, which a retirement that was cut off may have ended, and retire the
-    new one."""
+    """Add the steps that return machine `old` to service and retire its replacement `new`.
+
+    An interrupted retirement may already have stopped the old machine's components.
+    """
     server = draft.state.api_server(old)
     version = version_of(API_SERVER, server, draft.state) if server else None
     if version is None:
-        draft.refuse(f"The version of API server {old} is not known: bring it back first.", "P002")
+        draft.refuse(f"The version of API server {old} is unknown. Start it first.", "P002")
         return
     for c in draft.state.controllers:
         if c.host == old:
@@ -461,9 +473,9 @@ def _old_machine_again(draft: Draft, old: str, new: str) -> None:
     draft.add(
         f"control-plane/{version}/swap/{old}",
         SwapApiServer(host=old, source=str(version), target=str(version)),
-        why="It was being retired, and is needed again.",
+        why="Returns the API server to service, because its retirement is being rolled back.",
     )
-    _retire(draft, new, old, f"{old} still stands.")
+    _retire(draft, new, old, f"Removes the replacement machine, because {old} still exists.")
 
 
 def _retire(draft: Draft, host: str, successor: str, why: str) -> None:
@@ -482,5 +494,5 @@ def _swap_back(draft: Draft, c: Controller, now: Version, target: Version) -> No
     draft.add(
         f"control-plane/{target}/{c.component}/{c.host}",
         SwapController(component=c.component, host=c.host, source=str(now), target=str(target)),
-        why="Controllers go back before API servers: they must not be newer.",
+        why="Rolls back the controller, which must not be newer than any API server.",
     )

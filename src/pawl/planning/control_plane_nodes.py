@@ -1,12 +1,13 @@
-"""Control planes of kubeadm whose static pods change in the restart that their new kubelet costs.
+"""Combines the static pod upgrades on a kubeadm control plane node with its kubelet upgrade.
 
-A kubelet of another minor starts every static pod of its machine anew. After the point of no
-return nothing between the API server's finish, the controllers' new versions and the kubelet needs
-a way back of its own, so they share one restart: the machine leaves the load balancer once.
+Upgrading the kubelet to another minor version restarts every static pod on its host. After the
+point of no return, the API server's finalization, the controller upgrades and the kubelet upgrade
+need no separate rollback paths. They therefore share one restart, and the host leaves the load
+balancer only once.
 
-That holds where the kubelet and the controllers ask the API server beside them and no other, as
-kubeadm writes it: none of them is newer than that one at any moment. Where they ask through the
-load balancer they wait until every API server serves the new minor.
+This requires the kubelet and the controllers to connect only to their local API server, as kubeadm
+configures them, so that they are never newer than the server they use. Components that connect
+through the load balancer must wait until every API server serves the new minor.
 """
 
 from __future__ import annotations
@@ -33,42 +34,46 @@ from pawl.rules import skew
 from pawl.rules.versions import version_of
 
 
-def emulates(wish: Target, hop: Version) -> bool:
+def emulates(goal: Target, hop: Version) -> bool:
     """Return whether the API servers emulate their predecessor first in the upgrade to `hop`."""
-    return wish.two_step and skew.can_emulate(hop, Minor(hop.major, hop.minor - 1))
+    return goal.two_step and skew.can_emulate(hop, Minor(hop.major, hop.minor - 1))
 
 
 def shares_restart(draft: Draft, host: str, target: Version) -> Node | None:
-    """Return the node of a control plane whose kubelet changes together with its static pods; None
-    where it has steps of its own."""
-    state, wish = draft.state, draft.target
+    """Return the node on `host` if its kubelet and static pods are upgraded in a single restart.
+
+    Return None if the kubelet is upgraded in separate steps.
+    """
+    state, goal = draft.state, draft.target
     node = next((n for n in state.nodes if (n.host or n.name) == host), None)
-    now = version_of("kubelet", node, state) if node else None
-    last_hop = emulates(wish, target) and target == Version.parse(wish.kubernetes)
-    wanted = draft.wants("nodes") and wish.pool in ("", CONTROL_PLANE_POOL) and last_hop
-    asking = ("kubelet", *(c.component for c in _controllers(host, state)))
+    current = version_of("kubelet", node, state) if node else None
+    last_hop = emulates(goal, target) and target == Version.parse(goal.kubernetes)
+    in_scope = draft.wants("nodes") and goal.pool in ("", CONTROL_PLANE_POOL) and last_hop
+    clients = ("kubelet", *(c.component for c in _controllers(host, state)))
     return (
         node
-        if wanted
-        and now is not None
-        and now.minor_line < target.minor_line
-        and {"kube-apiserver", *asking[1:]} <= set(stacked.pods_of(host, state))
-        and all(skew.asks_beside(host, c, state) for c in asking)
+        if in_scope
+        and current is not None
+        and current.minor_line < target.minor_line
+        and {"kube-apiserver", *clients[1:]} <= set(stacked.pods_of(host, state))
+        and all(skew.asks_beside(host, c, state) for c in clients)
         else None
     )
 
 
 def finish_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Version) -> None:
-    """Add the step that ends the emulation of an API server, and brings the controllers and the
-    kubelet beside it to `target`, and the etcd member to the release that has waited for that."""
+    """Add one step that finalizes an API server and upgrades its host's kubelet and controllers.
+
+    The step also upgrades the local etcd member if that upgrade was deferred to this restart.
+    """
     state, host, etcd = draft.state, server.host, draft.etcd_with_kubelets
     member = state.member(host) if etcd else None
-    runs = version_of("etcd", member, state) if member else None
+    etcd_version = version_of("etcd", member, state) if member else None
     restarts = stacked.pods_of(host, state)
-    behind = [
-        (c.component, now)
+    outdated = [
+        (c.component, current)
         for c in _controllers(host, state)
-        if (now := version_of(c.component, c, state)) is None or now < target
+        if (current := version_of(c.component, c, state)) is None or current < target
     ]
     draft.add(
         f"control-plane/{target}/finish/{host}",
@@ -83,20 +88,23 @@ def finish_with_kubelet(draft: Draft, server: ApiServer, node: Node, target: Ver
                 FinishEmulation(host=host, target=str(target)),
                 *(
                     SwapController(
-                        component=component, host=host, source=str(now or ""), target=str(target)
+                        component=component,
+                        host=host,
+                        source=str(current or ""),
+                        target=str(target),
                     )
-                    for component, now in behind
+                    for component, current in outdated
                 ),
                 *(
-                    (SwapEtcdMember(host=host, source=str(runs or ""), target=str(etcd)),)
-                    if member and runs != etcd
+                    (SwapEtcdMember(host=host, source=str(etcd_version or ""), target=str(etcd)),)
+                    if member and etcd_version != etcd
                     else ()
                 ),
             ),
         ),
-        why="Drains the node and restarts all at once: the new kubelet, new controllers"
-        f"{f', etcd {etcd}' if member else ''}, and the API server without emulation, which serves "
-        f"{target.minor_line} now.",
+        why="Drains the node and, in a single restart, upgrades the kubelet and the controllers"
+        f"{f', upgrades etcd to {etcd}' if member else ''} and ends the API server's emulation, so "
+        f"it serves {target.minor_line}.",
         disruption=disruption(draft, host, restarts),
     )
 

@@ -21,12 +21,14 @@ def with_downtime(
     time that the pod needs to become Ready.
     """
 
-    def annotate(found: Finding) -> Finding:
-        bound = moves.node_bound.get(found.subject) if moves else None
-        if bound is None or found.code != "PAWL-W121":
-            return found
+    def annotate(finding: Finding) -> Finding:
+        bound = moves.node_bound.get(finding.subject) if moves else None
+        if bound is None or finding.code != "PAWL-W121":
+            return finding
         drains = [s.seconds for s in steps if s.action.node in bound.nodes]
         downtime = duration(max(drains, default=0.0) + bound.restart_seconds)
-        return replace(found, message=f"{found.message} Predicted downtime: {downtime} per drain.")
+        return replace(
+            finding, message=f"{finding.message} Predicted downtime: {downtime} per drain."
+        )
 
     return tuple(map(annotate, findings))

@@ -1,8 +1,8 @@
-"""A plan in the making: steps, the edges between them, and the projected cluster.
+"""A plan under construction: its steps, their dependencies, and the projected cluster state.
 
-Each step that is added moves the projection on, so the next one is planned for the cluster as it
-will be, and is asserted against the hard invariants there. What already stands in the cluster
-gives no step: this is why a plan made after a crash holds exactly what is left, under the same ids.
+Each added step advances the projected state. The next step is planned for that state and checked
+against the safety invariants there. A step whose result is already in place is omitted, so a plan
+made after a crash contains exactly the remaining steps, with the same IDs.
 """
 
 from __future__ import annotations
@@ -25,40 +25,43 @@ from pawl.rules import interrupted, invariants, predict
 from pawl.rules.experience import Experience
 
 BEFORE_A_STOP = (
-    "Puts the new binary on the host, and asks it whether it takes the flags in use, before "
-    "anything stops."
+    "Stages the new binary on the host and checks that it accepts the current flags, before any "
+    "component is stopped."
 )
-"""Why a step puts binaries on a host."""
+"""The description of a step that stages binaries on a host."""
 
 
 @dataclass
 class Draft:
-    """Collects steps. `frontier` is what the next step must wait for; `problems` are the reasons
-    why there can be no plan, all of them, each a sentence with its remedy."""
+    """Collects the steps of a plan while tracking the projected cluster state.
+
+    `frontier` holds the IDs of the steps that the next step depends on. `problems` holds every
+    reason why no plan is possible, each with its remedy.
+    """
 
     state: ClusterState
     target: Target
     config: Config
     releases: Mapping[Minor, Version]
     drain_seconds: Mapping[str, float] = field(default_factory=dict)
-    """Seconds that each node's pods need to be Ready elsewhere, where that is known."""
+    """Seconds until each node's evicted pods are Ready on other nodes, if known."""
     experience: Experience = field(default_factory=dict)
     """How long steps took in earlier runs of this cluster."""
     binaries: tuple[Binaries, ...] = ()
-    """Which bytes are to be installed, where that is known already."""
+    """The checksums of the binaries to install, if already known."""
     graceful_stops: dict[str, GracefulStop] = field(default_factory=dict)
-    """What manifests of API servers get on the way, by host."""
+    """The graceful shutdown settings that the plan adds to API server manifests, by host."""
     kubeadm_flags: tuple[str, ...] | None = None
-    """The API server flags in kubeadm-config, or None if the ConfigMap was not read."""
+    """The API server flags in kubeadm-config, or None if the ConfigMap is unavailable."""
     steps: list[Step] = field(default_factory=list)
     frontier: tuple[str, ...] = ()
     etcd_with_kubelets: Version | None = None
-    """The release of etcd that members get in the restart that a new kubelet costs them."""
+    """The etcd version that members are upgraded to during their host's kubelet upgrade."""
     before_soak: tuple[str, ...] | None = None
-    """The frontier before etcd's soak: what may be done meanwhile waits for this alone."""
+    """The frontier before the etcd soak. Steps that may run during the soak depend only on it."""
     problems: list[str] = field(default_factory=list)
     _row: list[str] | None = None
-    """Steps that wait for the same and not for each other, while such a row is being added."""
+    """The IDs of the steps in the parallel group that is being built, if any."""
 
     def wants(self, part: str) -> bool:
         """Return whether the target includes this part ("etcd", "control-plane", "nodes")."""
@@ -87,25 +90,32 @@ class Draft:
         approval: str = "",
         keep: bool = False,
     ) -> None:
-        """Add a step unless its end state stands already. Its phase is the beginning of its id,
-        where no other is given.
+        """Add a step, unless the projected cluster is already in the step's end state.
 
-        `keep` adds the step even though its end state stands now, for a state that will not last.
+        Args:
+            step_id: The step's ID.
+            action: The change that the step makes.
+            why: The description that the plan shows.
+            phase: The step's phase. Defaults to the first segment of `step_id`.
+            risk: The risk that the plan shows.
+            disruption: The expected user impact.
+            approval: The approval that the step requires, if the policy enables it.
+            keep: Add the step even if its end state is reached, because that state will not last.
         """
         if isinstance(action, AddMachine):
             self._assert_name_is_free(action)
-        stands = (
+        satisfied = (
             action.lies_there(self.state, self.binaries)
             if isinstance(action, StageBinaries)
             else action.reached(self.state)
         )
-        if stands and not keep:
+        if satisfied and not keep:
             return
         balancer, durations = self.config.load_balancer, self.config.policy.durations
-        others = predict.balancing(action, self.state, balancer.times if balancer else None)
-        others += action.rolls(self.state) + api_stops.longer(action, self.state)
-        seconds, known_from = predict.predicted(
-            action, durations, self.drain_seconds, self.experience, others
+        extra_seconds = predict.balancing(action, self.state, balancer.times if balancer else None)
+        extra_seconds += action.rolls(self.state) + api_stops.longer(action, self.state)
+        seconds, seconds_from = predict.predicted(
+            action, durations, self.drain_seconds, self.experience, extra_seconds
         )
         self._assert_invariants(step_id, action)
         self.steps.append(
@@ -118,7 +128,7 @@ class Draft:
                 risk=risk,
                 disruption=disruption,
                 seconds=seconds,
-                seconds_from=known_from,
+                seconds_from=seconds_from,
                 approval=approval if approval in self.config.policy.approvals else "",
             )
         )
@@ -148,26 +158,29 @@ class Draft:
             )
 
     def _assert_invariants(self, step_id: str, action: AnyAction) -> None:
-        """Refuse a step that would break one. Where a run that was cut off has left another machine
-        out of service, that is the reason, and it is told once."""
-        broken = invariants.broken_by(action, self.state)
-        out = interrupted.out_of_service(self.state, self.target) if broken else []
-        if left := next((host for host in out if host != action.place), ""):
-            self.refuse(f"{left} {interrupted.NEEDED} {interrupted.END_FIRST}", "P004")
+        """Refuse a step that would violate a safety invariant.
+
+        If the cause is another host that an interrupted run left out of service, report only that
+        cause.
+        """
+        violations = invariants.broken_by(action, self.state)
+        stopped_hosts = interrupted.out_of_service(self.state, self.target) if violations else []
+        if stopped := next((host for host in stopped_hosts if host != action.place), ""):
+            self.refuse(f"{stopped} {interrupted.NEEDED} {interrupted.END_FIRST}", "P004")
             return
-        for sentence in broken:
+        for violation in violations:
             self.refuse(
-                f"Step {step_id} is unsafe: {sentence} Check the components with `pawl status`, "
+                f"Step {step_id} is unsafe: {violation} Check the components with `pawl status`, "
                 "then repair or upgrade the affected ones first.",
                 "P004",
             )
 
     def _write_manifest(self, action: AnyAction) -> None:
-        """Note what an API server's manifest gets when the first step takes it away."""
-        more = api_stops.lacking(action, self.state, self.config)
-        if more and action.host not in self.graceful_stops:
-            self.graceful_stops[action.host] = more
-            self.state = api_stops.written(self.state, action.host, more)
+        """Record the shutdown settings that an API server's manifest gets at its first stop."""
+        settings = api_stops.lacking(action, self.state, self.config)
+        if settings and action.host not in self.graceful_stops:
+            self.graceful_stops[action.host] = settings
+            self.state = api_stops.written(self.state, action.host, settings)
 
     def stage(
         self,
@@ -175,17 +188,23 @@ class Draft:
         host: str,
         component: str,
         version: Version,
-        why: str = "Compares the older binary on the host with the plan: it was kept there.",
+        why: str = "Verifies that the old binary kept on the host matches the plan's checksum.",
     ) -> None:
-        """Add a step that puts the binaries of a component on a host."""
+        """Add a step that stages a component's binaries on a host."""
         part = "" if component == phase else f"{component}/"
         action = StageBinaries(host=host, component=component, version=str(version))
         self.add(f"{phase}/{version}/stage/{part}{host}", action, why=why)
 
     @contextmanager
     def side_by_side(self, earlier: tuple[str, ...] | None = None) -> Iterator[None]:
-        """Let the steps that are added inside wait for what came before, but not for each other.
-        What follows waits for all of them. `earlier`: they may begin after these steps already."""
+        """Make the steps added inside this context run in parallel.
+
+        The steps depend on the preceding steps but not on each other, and later steps depend on all
+        of them.
+
+        Args:
+            earlier: Step IDs to depend on instead of the current frontier, for an earlier start.
+        """
         before, self._row = self.frontier, []
         self.frontier = before if earlier is None else earlier
         yield

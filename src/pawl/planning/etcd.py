@@ -1,17 +1,19 @@
-"""The etcd part of a plan: hops, order of members, the gate before the last one, downgrades.
+"""Plans etcd upgrades and downgrades.
 
-Order inside one hop, and why:
-  1. stage the binaries everywhere, so that no step waits for a network with a member down;
-  2. a snapshot, proven by a restore;
-  3. followers, one at a time; an interrupted member before all others;
-  4. one verified move of the leadership to an upgraded member: the only leader change of the roll;
-  5. soak. The cluster version advances only when *every* member is new, so as long as the last one
-     is held back, each new member can go back to the old binary on its current data;
-  6. a snapshot of now; the point of no return, with its own approval; the last member; wait until
-     converged.
+Each hop runs in this order:
 
-Where all members are static pods whose kubelets change too, a patch release needs no roll of its
-own: it can go back at any time, so each member gets it in the restart that its kubelet costs it.
+1. Stage the binaries on all hosts, so that no step waits for a transfer while a member is down.
+2. Take a snapshot and verify it with a test restore.
+3. Upgrade the followers one at a time, starting with any member whose upgrade was interrupted.
+4. Transfer leadership to an upgraded member and verify the transfer. This is the only election.
+5. Soak. The cluster version advances only when *every* member is upgraded, so until then each
+   upgraded member can roll back to the old binary and keep its data.
+6. Take another snapshot, pass the point of no return (a separate approval), upgrade the last
+   member, and wait for the cluster version to converge.
+
+If all members are static pods whose kubelets are also upgraded, a patch release needs no separate
+rolling upgrade. A patch release can be rolled back at any time, so each member is upgraded during
+the restart that the kubelet upgrade causes anyway.
 """
 
 from __future__ import annotations
@@ -40,47 +42,62 @@ from pawl.rules import etcd, quorum
 from pawl.rules.versions import apart, version_of
 
 LAST_MEMBER = "etcd-last-member"
-_ONE_LESS = "Until it has caught up, one member less may fail."
+_ONE_LESS = "etcd tolerates one fewer member failure until this member has caught up."
 
 
 def cluster_minor(state: ClusterState) -> Minor | None:
-    """Return the cluster version's minor: the newest that any member reports, or None."""
-    told = [m for e in state.members if e.cluster_version and (m := minor_of(e.cluster_version))]
-    return max(told) if told else None
+    """Return the highest etcd cluster version that any member reports, or None if none does."""
+    reported = [
+        m for e in state.members if e.cluster_version and (m := minor_of(e.cluster_version))
+    ]
+    return max(reported) if reported else None
 
 
 def coming_minor(state: ClusterState) -> Minor | None:
-    """Return the cluster version as it will be in seconds: it follows the oldest binary that runs,
-    unless a downgrade pins it."""
-    told = cluster_minor(state)
-    run = [minor_of(m.version or "") for m in state.members]
-    oldest = [m for m in run if m is not None]
-    if told is None or len(oldest) < len(run) or any(m.downgrade_target for m in state.members):
-        return told
-    return max(told, min(oldest, default=told))
+    """Return the etcd cluster version that the members will converge on within seconds.
+
+    The cluster version follows the oldest running binary, unless a downgrade pins it.
+    """
+    reported = cluster_minor(state)
+    running = [minor_of(m.version or "") for m in state.members]
+    known = [m for m in running if m is not None]
+    if (
+        reported is None
+        or len(known) < len(running)
+        or any(m.downgrade_target for m in state.members)
+    ):
+        return reported
+    return max(reported, min(known, default=reported))
 
 
 def needs_downgrade(state: ClusterState, target: Version) -> bool:
-    """Return whether etcd gets to `target` by its own downgrade alone, because the cluster version
-    has passed that minor. Machines stay as they are in one."""
+    """Return whether reaching `target` requires etcd's online downgrade procedure.
+
+    It does once the cluster version is past the target's minor. A downgrade never replaces
+    machines.
+    """
     lowest = min((v for m in state.members if (v := version_of("etcd", m, state))), default=target)
     return target.minor_line < (coming_minor(state) or lowest.minor_line)
 
 
 def plan_etcd(draft: Draft) -> None:
-    """Add all steps that bring etcd to `draft.target.etcd`."""
+    """Add the steps that move etcd to `draft.target.etcd`."""
     if not draft.target.etcd:
         return
     target = Version.parse(draft.target.etcd)
     state = draft.state
     versions = [v for m in state.members if (v := version_of("etcd", m, state)) is not None]
     if not versions:
-        draft.refuse("No etcd member's version could be read: fix `pawl status` first.", "P002")
+        draft.refuse(
+            "Cannot determine the version of any etcd member. Fix the errors that `pawl status` "
+            "reports first.",
+            "P002",
+        )
         return
     if quorum.announced_outage(state) and draft.target.etcd_strategy == "replace":
         draft.refuse(
-            "etcd has fewer than three members, so it has no quorum while a machine is replaced, "
-            "and pawl cannot hold its Lease. Use --strategy etcd=in-place, or add members first.",
+            "etcd has fewer than three members, so replacing a machine would break quorum and pawl "
+            "could not hold its Lease. Use --strategy etcd=in-place, or add members first.",
             "P003",
         )
         return
@@ -98,7 +115,8 @@ def plan_etcd(draft: Draft) -> None:
         draft.add(
             "etcd/cancel-downgrade",
             CancelEtcdDowngrade(),
-            why="A downgrade is enabled, which pins the cluster version; the target is newer.",
+            why="Cancels the active etcd downgrade, which pins the cluster version below the "
+            "target.",
         )
     path, problems = etcd.hops(lowest, target, draft.releases)
     for problem in problems:
@@ -113,32 +131,32 @@ def plan_etcd(draft: Draft) -> None:
 
 
 def _changes_with_kubelets(draft: Draft, target: Version) -> bool:
-    """Return whether each member can get this release in a restart that it has anyway."""
-    state, wish = draft.state, draft.target
+    """Return whether every member can be upgraded to `target` during its kubelet upgrade."""
+    state, goal = draft.state, draft.target
     return (
-        bool(wish.kubernetes)
+        bool(goal.kubernetes)
         and draft.wants("control-plane")
-        and wish.etcd_strategy == "in-place"
+        and goal.etcd_strategy == "in-place"
         and not _crosses(state, target)
         and all(
             state.installed(m.host, "etcd").pod
-            and shares_restart(draft, m.host, Version.parse(wish.kubernetes))
+            and shares_restart(draft, m.host, Version.parse(goal.kubernetes))
             for m in _behind(state, target)
         )
     )
 
 
 def complete_etcd(draft: Draft) -> None:
-    """Add what is left to do for etcd once the control planes have their new kubelets."""
+    """Add the remaining etcd steps after the control plane kubelets are upgraded."""
     target = draft.etcd_with_kubelets
     if target and _behind(draft.state, target):
-        _hop(draft, target)  # an API server could not wait for its kubelet
+        _hop(draft, target)  # An API server was finalized without its kubelet.
     elif target:
         _converge(draft, target, keep=True, phase="control-plane")
 
 
 def _behind(state: ClusterState, target: Version) -> list[EtcdMember]:
-    """Return the members that are not at `target` yet, in the order of their upgrade."""
+    """Return the members that are older than `target` or unhealthy, in upgrade order."""
     todo = [
         m
         for m in state.members
@@ -150,15 +168,14 @@ def _behind(state: ClusterState, target: Version) -> list[EtcdMember]:
 
 
 def _others(state: ClusterState, target: Version) -> list[EtcdMember]:
-    """Return the members that do not run `target`, whatever they run, in the order of their swap;
-    one that was left stopped is among them."""
+    """Return the members that are unhealthy or run any version but `target`, in restart order."""
     todo = [m for m in state.members if version_of("etcd", m, state) != target or not m.healthy]
     return sorted(todo, key=lambda m: (m.healthy, m.leader, m.host))
 
 
 def _swap(draft: Draft, member: EtcdMember, target: Version) -> AnyAction:
-    now = version_of("etcd", member, draft.state)
-    source = str(now) if now is not None else ""
+    current = version_of("etcd", member, draft.state)
+    source = str(current) if current is not None else ""
     if draft.target.etcd_strategy == "replace":
         return ReplaceEtcdMachine(host=member.host, source=source, target=str(target))
     return SwapEtcdMember(host=member.host, source=source, target=str(target))
@@ -177,7 +194,7 @@ def _stage_and_back_up(draft: Draft, todo: list[EtcdMember], target: Version) ->
     back_up(
         draft,
         f"etcd/{target}/backup",
-        "Saves a snapshot and restores it for a test, before any member is touched.",
+        "Takes an etcd snapshot and verifies it with a test restore before any member changes.",
     )
 
 
@@ -192,14 +209,14 @@ def _move(draft: Draft, away: EtcdMember, target: Version) -> None:
     draft.add(
         f"etcd/{target}/move-leader/{away.host}",
         MoveEtcdLeader(away_from=away.host, prefer=upgraded),
-        why="Moves the leadership to a member that is done: a leader that is simply stopped can "
-        "stall all writers for 7 s.",
-        disruption="writes pause for about 50 ms; one that is under way may fail after 7 s",
+        why="Transfers leadership to a member that already runs the target version. Stopping the "
+        "leader without a transfer can stall all writes for 7 s.",
+        disruption="writes pause for about 50 ms; an in-flight write may fail after 7 s",
     )
 
 
 def _hop(draft: Draft, target: Version) -> None:
-    """Plan one release further for every member that is behind it."""
+    """Add the steps that upgrade every outdated member to `target`, which is one hop away."""
     todo = _behind(draft.state, target)
     if not todo:
         return
@@ -210,8 +227,8 @@ def _hop(draft: Draft, target: Version) -> None:
     unknown = [m.name for m in todo if version_of("etcd", m, draft.state) is None]
     if floor is not None and unknown:
         draft.refuse(
-            f"etcd {target.minor_line} needs every member at {floor.at_least} or newer before, and "
-            f"the version of {', '.join(unknown)} is not known: bring it back first.",
+            f"Upgrading to etcd {target.minor_line} requires every member to run {floor.at_least} "
+            f"or newer, but the version of {', '.join(unknown)} is unknown. Start it first.",
             "P002",
         )
     _stage_and_back_up(draft, todo, target)
@@ -232,7 +249,7 @@ def _hop(draft: Draft, target: Version) -> None:
     draft.add(
         f"{base}/swap/{last.host}",
         _swap(draft, last, target),
-        why="The last member gets the new release and keeps its data.",
+        why="Upgrades the last etcd member, keeping its data.",
         risk="" if single else _ONE_LESS,
         disruption=_disruption(draft, last),
     )
@@ -240,26 +257,28 @@ def _hop(draft: Draft, target: Version) -> None:
 
 
 def _disruption(draft: Draft, member: EtcdMember) -> str:
-    """Return who notices that a member restarts. Where it is a static pod, an API server that asks
-    it alone does so too."""
+    """Describe the user impact of restarting an etcd member.
+
+    With static pods, an API server that connects only to this member restarts too.
+    """
     host, state = member.host, draft.state
     if len(state.voters) == 2:
         return QUORUM_LOST
     if len(state.voters) == 1:
-        return "etcd and every API server are down for the restart, a few seconds"
-    told = "clients of this endpoint reconnect; writes pause for at most 150 ms"
+        return "etcd and all API servers are down for a few seconds during the restart"
+    impact = "clients of this endpoint reconnect; writes pause for at most 150 ms"
     pods = stacked.pods_of(host, state)
     if not {"etcd", API_SERVER} <= set(pods) or not stacked.asks_only(member, state):
-        return told
-    told = f"{told}; the API server beside it restarts"
-    return with_others(told, host, state, draft.config)
+        return impact
+    impact = f"{impact}; the API server on the same host restarts"
+    return with_others(impact, host, state, draft.config)
 
 
 def _why_now(member: EtcdMember) -> str:
     if not member.healthy:
-        return "It was left stopped by an interrupted step, so it is finished first."
+        return "Upgrades this etcd member first, because an interrupted step left it stopped."
     return (
-        "This follower gets the new release and keeps its data. The leader comes last, so that "
+        "Upgrades this etcd follower, keeping its data. The leader is upgraded last, so that "
         "leadership moves only once."
     )
 
@@ -282,8 +301,8 @@ def _gate(draft: Draft, last: EtcdMember, target: Version, *, single: bool) -> N
         draft.add(
             f"{base}/soak",
             Soak(gate="etcd", seconds=draft.config.policy.soak.etcd, guards=guards),
-            why=f"Watches the cluster. As long as {last.host} is old, every member can go back to "
-            "the old release.",
+            why=f"Monitors the cluster. Until {last.host} is upgraded, every member can be rolled "
+            "back to the old version.",
         )
     previous = target.minor_line + -1
     only_snapshot = (
@@ -298,14 +317,14 @@ def _gate(draft: Draft, last: EtcdMember, target: Version, *, single: bool) -> N
         PointOfNoReturn(
             approval=LAST_MEMBER,
             loses=f"Once the last member is upgraded, etcd's cluster version is "
-            f"{target.minor_line}, and the old release no longer starts.{only_snapshot}",
+            f"{target.minor_line}, and the old binary can no longer start.{only_snapshot}",
             guards=guards,
         ),
         ""
         if single or last.healthy
-        else f"{last.host} is stopped in the middle of its step, so nothing is left to hold back "
-        "for a soak. To go back instead, start the old binary there.",
-        prefer=last.host,  # it runs the old binary still, which can restore what it has written
+        else f"There is no soak, because an interrupted step already stopped the last member, "
+        f"{last.host}. To roll back instead, start the old binary on that host.",
+        prefer=last.host,  # It still runs the old binary, which can restore its own snapshots.
     )
 
 
@@ -320,14 +339,14 @@ def _converge(
     draft.add(
         f"etcd/{target}/converge",
         ConvergeEtcd(minor=str(target.minor_line), down=down),
-        why="Waits until all members report the same cluster version, each with the id it had.",
+        why="Waits until all members report the same cluster version and their original IDs.",
         phase=phase,
         keep=keep,
     )
 
 
 def _back(draft: Draft, target: Version) -> None:
-    """Plan to return to the old binary on the current data, while that is still possible."""
+    """Add the steps that roll members back to the old binary while keeping their current data."""
     state = draft.state
     todo = _others(state, target)
     if any(m.downgrade_target for m in state.members):
@@ -339,13 +358,16 @@ def _back(draft: Draft, target: Version) -> None:
 
 def _swap_down(draft: Draft, todo: list[EtcdMember], target: Version) -> None:
     _swap_each(
-        draft, todo, target, "Back to the older binary on its current data, followers first."
+        draft,
+        todo,
+        target,
+        "Restarts the etcd member with the older binary, keeping its data. Followers go first.",
     )
     _converge(draft, target, down=True, keep=bool(todo))
 
 
 def _swap_each(draft: Draft, todo: list[EtcdMember], target: Version, why: str) -> None:
-    """Bring each member back to what ran before; one that leads by then gives leadership away."""
+    """Add a step that moves each member to `target`, transferring leadership away if necessary."""
     for member in todo:
         leader = draft.state.leader
         if leader is not None and leader.host == member.host and len(draft.state.voters) > 1:
@@ -360,42 +382,46 @@ def _swap_each(draft: Draft, todo: list[EtcdMember], target: Version, why: str) 
 
 
 def undo_downgrade(draft: Draft) -> None:
-    """Add the steps that bring `draft.target.etcd` back to members that a downgrade has lowered. It
-    ran here before, so there is neither a soak nor a point of no return."""
+    """Add the steps that return downgraded members to `draft.target.etcd`.
+
+    The cluster ran that version before, so there is no soak and no point of no return.
+    """
     target, state = Version.parse(draft.target.etcd), draft.state
     if any(m.downgrade_target for m in state.members):
         draft.add(
             "etcd/cancel-downgrade",
             CancelEtcdDowngrade(),
-            why="Until it is cancelled, the cluster version stays pinned to the older minor.",
+            why="Cancels the etcd downgrade, which pins the cluster version to the older minor.",
             keep=True,
         )
     todo = _others(state, target)
-    _swap_each(draft, todo, target, "The newer binary again, followers first.")
+    why = "Restarts the etcd member with the newer binary. Followers go first."
+    _swap_each(draft, todo, target, why)
     _converge(draft, target, keep=True)
 
 
 def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
-    """Plan etcd's own online downgrade by one minor, or refuse if etcd does not offer it."""
+    """Plan an online etcd downgrade by one minor version, or refuse if etcd does not support it."""
     rule = etcd.downgrade_rule(highest.minor_line, target.minor_line)
     if rule is None:
         draft.refuse(
-            f"etcd offers no online downgrade from {highest.minor_line} to {target.minor_line}: "
-            "only one minor, from 3.6 on; otherwise restore a snapshot on the whole cluster.",
+            f"etcd does not support an online downgrade from {highest.minor_line} to "
+            f"{target.minor_line}. Only 3.6 and later can be downgraded, by one minor version. "
+            "Restore a snapshot on all members instead.",
             "P005",
         )
         return
     if target < rule.at_least:
         draft.refuse(
-            f"etcd {target} cannot read what {highest.minor_line} leaves: downgrade to "
+            f"etcd {target} cannot read data written by {highest.minor_line}. Downgrade to "
             f"{rule.at_least} or newer.",
             "P005",
         )
         return
     if draft.target.etcd_strategy == "replace":
         draft.refuse(
-            "A downgrade must not exchange snapshots, so machines are not replaced meanwhile "
-            "(etcd#19147): use --strategy etcd=in-place.",
+            "Machines cannot be replaced during an etcd downgrade, because members must not send "
+            "each other snapshots (etcd#19147). Use --strategy etcd=in-place.",
             "P003",
         )
         return
@@ -403,11 +429,12 @@ def _downgrade(draft: Draft, target: Version, highest: Version) -> None:
     todo = _others(state, target)
     _stage_and_back_up(draft, todo, target)
     if cluster_minor(state) != coming_minor(state):
-        _converge(draft, highest, keep=True)  # its last member is new since seconds
+        _converge(draft, highest, keep=True)  # The last member was upgraded seconds ago.
     draft.add(
         f"etcd/{target}/enable-downgrade",
         EnableEtcdDowngrade(minor=str(target.minor_line)),
-        why="Has etcd lower its storage version first: only then may an older release start.",
-        risk="Until it is completed or cancelled, the cluster version stays pinned.",
+        why="Enables the etcd downgrade, which lowers the storage version so that the older "
+        "binary can start.",
+        risk="The cluster version stays pinned until the downgrade is completed or canceled.",
     )
     _swap_down(draft, todo, target)

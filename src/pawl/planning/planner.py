@@ -1,14 +1,14 @@
-"""state + target + configuration -> plan: pure, deterministic, and with no clock of its own.
+"""Computes a plan from the cluster state, the target and the configuration.
 
-    plan(state, target, config) -> Plan        or Refused, with every reason at once
+Planning is pure and deterministic, and `state.taken_at` is its only source of time. The order is
+fixed: preflight, add-ons, etcd, API servers, controllers, nodes, kube-proxy, add-ons, and final
+verification. The module that plans each part explains its position. Changes that are already in
+place produce no step, so replanning after a crash yields exactly the remaining steps, with the same
+IDs.
 
-`state.taken_at` is the only time. The order is fixed (preflight, add-ons, etcd, API servers,
-controllers, nodes, kube-proxy, add-ons, landed) and its reasons stand in the modules that plan each
-part. What already stands in the cluster gives no step, so planning again after a crash gives
-exactly what is left, under the same step ids.
-
-Several minors are a chain: etcd first through all its hops, then the control plane at each minor;
-nodes follow only where the skew policy demands it before the next minor, and at the end.
+An upgrade across several minor versions first takes etcd through all of its hops, and then the
+control plane through each minor. Nodes are upgraded at the end, and in between only if the skew
+policy requires it.
 """
 
 from __future__ import annotations
@@ -64,25 +64,35 @@ def plan(
     experience: Experience | None = None,
     as_of: Source | None = None,
 ) -> Plan:
-    """Return the plan that brings the cluster from `state` to `target`.
+    """Return the plan that moves the cluster from `state` to `target`.
 
-    `releases` names the exact release for each minor in between ({"1.37": "1.37.3"}; for etcd
-    {"3.5": "3.5.33"}, else the newest that the tables know). `complaints` are flags in use that
-    binaries of the target refused, `evidence` what else was looked up. `binaries` are the
-    checksums of what may run; without them the plan only says which are needed. `experience` is
-    how long steps took in earlier runs of this cluster. `as_of` is the source of a stored plan that
-    is being verified: the steps are then ordered as they were at that time.
+    Args:
+        state: The observed cluster state.
+        target: The requested versions and strategies.
+        config: The cluster's pawl.yaml.
+        releases: The release to use for each intermediate minor, such as {"1.37": "1.37.3"} or
+            {"3.5": "3.5.33"}. etcd defaults to the newest release in the release data.
+        complaints: The flags in use that the target binaries rejected.
+        evidence: The results of the other lookups made before planning.
+        waivers: The waivers to apply to findings.
+        knowledge: The release data. Defaults to the data shipped with pawl.
+        binaries: The checksums of the binaries that may be installed. Without them, the plan only
+            names the binaries that it needs.
+        experience: Step durations from earlier runs on this cluster.
+        as_of: The source of a stored plan that is being verified. Steps are then ordered as they
+            were when that plan was made.
 
-    Raises Refused with every reason, from the checks and from planning itself.
+    Raises:
+        Refused: No plan is possible. The error lists every blocker from the checks and the planner.
     """
-    tables = knowledge or shipped()
+    data = knowledge or shipped()
     facts = checks.Facts(
         state=state,
         target=target,
         config=config,
         complaints=tuple(complaints),
         evidence=evidence,
-        knowledge=tables,
+        knowledge=data,
         moves=evidence.moves if evidence else None,
         binaries=tuple(binaries),
     )
@@ -90,14 +100,14 @@ def plan(
     blockers = [f for f in findings if f.refuses]
     for code in (accept.UNSUPPORTED_VERSION, accept.UNKNOWN_TARGET):
         if unsupported := [f.sentence() for f in blockers if f.code == code]:
-            raise Refused(unsupported)  # the other results are incomplete for such a version
+            raise Refused(unsupported)  # Other findings are incomplete for such a version.
     state = as_planned(state, as_of)  # only after the checks, which need the live facts
     draft = Draft(
         state=state,
         target=target,
         config=config,
         releases={
-            **newest(r for r in tables.releases if r.project == "etcd"),
+            **newest(r for r in data.releases if r.project == "etcd"),
             **{Minor.parse(m): Version.parse(v) for m, v in (releases or {}).items()},
         },
         drain_seconds=facts.moves.drain_seconds if facts.moves else {},
@@ -108,19 +118,21 @@ def plan(
         draft.kubeadm_flags = evidence.kubeadm.extra_args.get("kube-apiserver", ())
     _steps(draft)
     kubeadm.prepend_image_staging(draft, state)
-    over = [f.sentence() for f in findings if f.code == accept.EXPIRED] if blockers else []
+    expired_waivers = (
+        [f.sentence() for f in findings if f.code == accept.EXPIRED] if blockers else []
+    )
     reasons = (
         [
             accept.refusal(f)
             for f in root_causes(blockers, state, evidence.notes if evidence else ())
         ]
-        + over
+        + expired_waivers
         + [p for p in draft.problems if not _said_already(p, blockers)]
     )
     if reasons:
         raise Refused(reasons)
     steps = _each_its_own_approval(_with_preflight(draft.steps))
-    made = Plan(
+    sealed = Plan(
         cluster=state.cluster,
         target=target,
         source=source_of(state),
@@ -139,7 +151,7 @@ def plan(
         steps=with_exits(steps, state),
     ).sealed()
     try:
-        return decode(msgspec.json.encode(made))
+        return decode(msgspec.json.encode(sealed))
     except ValueError as error:
         raise Refused(
             [
@@ -150,7 +162,7 @@ def plan(
 
 
 def _said_already(problem: str, blockers: Sequence[Finding]) -> bool:
-    """Return whether a check has reported the same problem, with its remedy."""
+    """Return whether a check already reported this planning problem."""
     if problem.startswith("PAWL-P004") and any(f.code in OUTAGES for f in blockers):
         return True  # while a component is down, every step that stops another one is unsafe
     bare = problem.partition(" ")[2].split(" is unsafe: ")[-1].split(" Check the components ")[0]
@@ -168,20 +180,20 @@ def _steps(draft: Draft) -> None:
     draft.add(
         "landed",
         Landed(),
-        why="Checks that each component runs its new release, and that pawl has given back what it "
-        "changed for a while.",
+        why="Verifies that every component runs its new version and that pawl has reverted its "
+        "temporary changes.",
     )
 
 
 def _with_preflight(steps: list[Step]) -> tuple[Step, ...]:
-    """Put a preflight before all steps, unless the plan has nothing to do."""
+    """Insert a preflight step at the start, unless the plan has nothing to do."""
     if len(steps) <= 1:
         return tuple(steps)
     first = Step(
         id="preflight",
         phase="preflight",
         action=Preflight(),
-        why="Runs all checks again: the cluster may have changed since the plan was made.",
+        why="Runs all checks again, because the cluster may have changed since planning.",
         seconds=2.0,
     )
     return (
@@ -191,15 +203,15 @@ def _with_preflight(steps: list[Step]) -> tuple[Step, ...]:
 
 
 def _each_its_own_approval(steps: tuple[Step, ...]) -> tuple[Step, ...]:
-    """Give each point of no return an approval of its own when a plan has several hops.
+    """Give each point of no return a unique approval name when a plan has several hops.
 
-    The release is appended to the name, as in "etcd-last-member-3.7.1", so that one approval does
-    not pass them all.
+    The release is appended to the name, as in "etcd-last-member-3.7.1", so that a single approval
+    cannot cover several hops.
     """
-    times = Counter(s.approval for s in steps if s.approval)
+    counts = Counter(s.approval for s in steps if s.approval)
 
     def own(step: Step) -> Step:
-        if times[step.approval] < 2 or not step.approval:
+        if counts[step.approval] < 2 or not step.approval:
             return step
         name = f"{step.approval}-{step.id.split('/')[1]}"
         action = step.action
@@ -228,9 +240,9 @@ def _kubernetes(draft: Draft, target: Version) -> None:
 
 
 def _chain(draft: Draft, target: Version) -> list[Version]:
-    """Return the releases that the control plane passes, ending with `target`.
+    """Return the releases that the control plane is upgraded through, ending with `target`.
 
-    Return an empty list if a release in between is not known.
+    If the release of an intermediate minor is unknown, refuse the plan and return an empty list.
     """
     span = skew.api_range(draft.state)
     known = [
@@ -246,14 +258,14 @@ def _chain(draft: Draft, target: Version) -> list[Version]:
         return [target]
     path: list[Version] = []
     if known and _controllers_behind(draft.state, oldest):
-        path.append(min(known))  # an earlier hop is not finished: it comes first
+        path.append(min(known))  # Complete an unfinished earlier hop first.
     minor = oldest + 1
     while minor < target.minor_line:
         between = draft.releases.get(minor)
         if between is None:
             draft.refuse(
-                f"The way from {oldest} to {target.minor_line} passes {minor}, and which release "
-                f"of it to use is not known: say --release {minor}=X.Y.Z."
+                f"The upgrade from {oldest} to {target.minor_line} goes through {minor}, but no "
+                f"release of {minor} is known. Choose one with --release {minor}=X.Y.Z."
             )
             return []
         path.append(between)
@@ -262,17 +274,19 @@ def _chain(draft: Draft, target: Version) -> list[Version]:
 
 
 def _controllers_behind(state: ClusterState, minor: Minor) -> bool:
-    """Return whether a controller runs or emulates an older minor than this."""
+    """Return whether any controller runs or emulates a minor version older than `minor`."""
     for c in state.controllers:
-        acts_as = effective_controller(c, state)
-        at = version_of(c.component, c, state)
-        if (acts_as is not None and acts_as < minor) or (at is not None and at.minor_line < minor):
+        emulated = effective_controller(c, state)
+        version = version_of(c.component, c, state)
+        if (emulated is not None and emulated < minor) or (
+            version is not None and version.minor_line < minor
+        ):
             return True
     return False
 
 
 def _lagging_nodes(draft: Draft, hop: Version) -> None:
-    """Plan to upgrade nodes first that would be too old beside API servers of `hop`."""
+    """Upgrade the nodes first if they would violate the skew policy with API servers at `hop`."""
     span = skew.api_range(draft.state)
     if span is None:
         return
@@ -292,7 +306,7 @@ def _lagging_nodes(draft: Draft, hop: Version) -> None:
 
 
 def source_of(state: ClusterState) -> Source:
-    """Return what the plan was computed from: versions by component and a fingerprint."""
+    """Summarize the cluster state that a plan is based on, including versions and a fingerprint."""
     return Source(
         taken_at=state.taken_at,
         fingerprint=fingerprint(state),

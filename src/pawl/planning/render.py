@@ -1,7 +1,7 @@
-"""A plan as text for a person: pure strings, of which the command line colours some.
+"""Renders a plan as plain text, which the CLI may then color.
 
-Three depths: `summary` (a few lines), `table` (one line for each step), `text` (everything that
-should be read before an approval: why, risk, time, disruption, the exit that is open).
+There are three levels of detail: `summary` (a few lines), `table` (one line per step), and `text`
+(everything to review before approval: description, risk, duration, user impact and rollback path).
 """
 
 from __future__ import annotations
@@ -32,16 +32,16 @@ PHASES: dict[Phase, str] = {
     "control-plane": "Control plane",
     "nodes": "Nodes",
     "add-ons": "Add-ons",
-    "landed": "Landed",
+    "landed": "Verification",
 }
 
 
 LONG_ROW, KEPT_OF_ROW = 12, 4
-"""Steps of one kind that are listed by name, and how many of a longer row."""
+"""More than `LONG_ROW` similar steps in a row are shortened to the first `KEPT_OF_ROW`."""
 
 LOOSENED = {
     "scale": RESOLUTIONS["scale"],
-    "restart": "its own rolling update, once",
+    "restart": "one rolling restart",
     "always-allow": RESOLUTIONS["always-allow"],
 }
 
@@ -51,27 +51,27 @@ def what(plan: Plan) -> str:
     t = plan.target
     parts = []
     if t.kubernetes:
-        now = ", ".join(plan.source.versions.get("kube-apiserver", ())) or "unknown"
-        parts.append(f"Kubernetes {now} -> {t.kubernetes}")
+        current = ", ".join(plan.source.versions.get("kube-apiserver", ())) or "unknown"
+        parts.append(f"Kubernetes {current} -> {t.kubernetes}")
     if t.etcd:
-        now = ", ".join(plan.source.versions.get("etcd", ())) or "unknown"
-        parts.append(f"etcd {now} -> {t.etcd} ({t.etcd_strategy})")
+        current = ", ".join(plan.source.versions.get("etcd", ())) or "unknown"
+        parts.append(f"etcd {current} -> {t.etcd} ({t.etcd_strategy})")
     for action in (s.action for s in plan.steps):
         if isinstance(action, InstallAddOn):
             parts.append(f"{name_of(action.workload)} {action.old} -> {action.new}")
         elif isinstance(action, SetAddOnImages):
-            parts.append(f"{name_of(action.workload)} -> its old image")
+            parts.append(f"{name_of(action.workload)} -> previous image")
     if t.only:
         parts.append(f"only {', '.join(t.only)}")
     if t.pool:
         parts.append(f"pool {t.pool}")
     if t.allow_untested:
         parts.append("untested versions allowed")
-    return ", ".join(parts) or "nothing asked for"
+    return ", ".join(parts) or "no changes requested"
 
 
 def summary(plan: Plan) -> list[str]:
-    """Return what the plan does, how long it takes and which points of no return it has."""
+    """Return summary lines with a plan's target, duration, restarts and points of no return."""
     soaks = sum(s.action.fixed_seconds or 0.0 for s in plan.steps)
     wall = predict.wall_seconds(plan.steps)
     lines = [
@@ -80,46 +80,50 @@ def summary(plan: Plan) -> list[str]:
         + (f", of which {duration(soaks)} is soaking." if soaks else "."),
     ]
     if plan.restarts:
-        told = ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
-        lines.append(f"Restarts of static pods on each control plane, at most: {told}.")
+        counts = ", ".join(f"{name} {n}×" for name, n in plan.restarts.items())
+        lines.append(f"Maximum static pod restarts per control plane node: {counts}.")
         if plan.restarts.get(API_SERVER):
             lines.append(  # measured: docs/kubeadm.md
-                "A leading controller restarts whenever the API server beside it does; then none "
-                "leads for about 20 s."
+                "The leading controller restarts whenever its local API server does, which leaves "
+                "no leader for about 20 s."
             )
-    written: dict[str, list[str]] = {}
-    for host, more in sorted(plan.graceful_stops.items()):
-        written.setdefault(str(more), []).append(host)
-    for more_told, hosts in written.items():
+    hosts_by_settings: dict[str, list[str]] = {}
+    for host, settings in sorted(plan.graceful_stops.items()):
+        hosts_by_settings.setdefault(str(settings), []).append(host)
+    for settings_text, hosts in hosts_by_settings.items():
         lines.append(
-            f"Written into kube-apiserver's manifest on {', '.join(hosts)}, which has none of it: "
-            f"{more_told}."
+            f"Adds these missing settings to the kube-apiserver manifest on {', '.join(hosts)}: "
+            f"{settings_text}."
         )
     if plan.api_away:
         lines.append(
-            f"The API is away {counted(plan.api_away, 'time')}, for as long as a restart takes."
+            f"API downtime: {counted(plan.api_away, 'outage')}, each as long as one restart."
         )
     return lines + points_of_no_return(plan)
 
 
 def points_of_no_return(plan: Plan) -> list[str]:
-    """Return a line for each point of no return, with what it loses."""
+    """Return one line for each point of no return, stating its consequences."""
     gates = [s.action for s in plan.steps if isinstance(s.action, PointOfNoReturn)]
     return [f"Point of no return {g.approval}: {g.loses}" for g in gates]
 
 
 def times(plan: Plan) -> str:
-    """Return where predicted times come from that are not pawl's own, "" where all are."""
-    known = Counter(str(s.seconds_from) for s in plan.steps)
-    told = {"runs": "earlier runs of this cluster", "setting": "policy.durations"}
-    said = [f"{counted(known[k], 'step')} by {how}" for k, how in told.items() if known[k]]
-    return f"Predicted times: {', '.join(said)}." if said else ""
+    """Return a line that names the sources of the predicted durations, or "" if all are
+    defaults."""
+    counts = Counter(str(s.seconds_from) for s in plan.steps)
+    sources = {"runs": "earlier runs of this cluster", "setting": "policy.durations"}
+    parts = [f"{counted(counts[k], 'step')} from {how}" for k, how in sources.items() if counts[k]]
+    return f"Predicted times: {', '.join(parts)}." if parts else ""
 
 
 def findings(found: Iterable[Finding]) -> list[str]:
-    """Return a line for each finding, then its place, remedy and waiver; what is about now first,
-    then hop by hop. Findings that say the same of many objects are one."""
-    said: list[tuple[str, str]] = []
+    """Return the lines that show each finding with its location and its remedy or waiver.
+
+    Findings about the current state come first, followed by those of each hop. Identical findings
+    about many objects are merged.
+    """
+    entries: list[tuple[str, str]] = []
     ordered = sorted(found, key=lambda f: key(f.minor) if f.minor else (0, 0))
     for f in ordered:
         at = f"at {f.minor}: " if f.minor else ""
@@ -128,27 +132,29 @@ def findings(found: Iterable[Finding]) -> list[str]:
         if f.where and f.where not in f.subject:
             text.append(f"{'':<8} see {f.where}")
         text.append(f"{'':<8} {f.waived or f.remedy}")
-        said.append((f"{word:<8} {f.code}  {at}{f.subject}", "\n".join(text)))
+        entries.append((f"{word:<8} {f.code}  {at}{f.subject}", "\n".join(text)))
     return [
-        line for subject, text in merge_similar(said) for line in f"{subject}: {text}".split("\n")
+        line
+        for subject, text in merge_similar(entries)
+        for line in f"{subject}: {text}".split("\n")
     ]
 
 
 def notes(plan: Plan) -> list[str]:
-    """Return the urgent release notes on the way, each with its verdict and the evidence."""
+    """Return the lines that show the plan's urgent release notes, with verdicts and evidence."""
     lines: list[str] = []
     for j in plan.notes:
         lines.append(f"{j.item.version} {j.item.id}  {j.item.title}")
         if j.warns and j.verdict != "applies":
             lines.append(f"  advisory: concerns {j.advisory}")
             continue
-        said = f"acknowledged by {j.acknowledged}" if j.acknowledged else j.verdict
-        lines.append(f"  {said}: {'; '.join(j.evidence)}" if j.evidence else f"  {said}")
+        status = f"acknowledged by {j.acknowledged}" if j.acknowledged else j.verdict
+        lines.append(f"  {status}: {'; '.join(j.evidence)}" if j.evidence else f"  {status}")
     return lines
 
 
 def columns(plan: Plan) -> list[tuple[str, str, str, str, str]]:
-    """Return (number, step, predicted time, way back, approval) for each step."""
+    """Return (number, step ID, predicted duration, rollback path, approval) for each step."""
     return [
         (
             str(number),
@@ -162,8 +168,8 @@ def columns(plan: Plan) -> list[tuple[str, str, str, str, str]]:
 
 
 def table(plan: Plan) -> str:
-    """Return the steps as a table of text."""
-    head = ("#", "STEP", "TIME", "WAY BACK", "APPROVAL")
+    """Return the plan's steps as a plain-text table."""
+    head = ("#", "STEP", "TIME", "ROLLBACK", "APPROVAL")
     rows = [head, *columns(plan)]
     widths = [max(len(r[i]) for r in rows) for i in range(len(head))]
     return "\n".join(
@@ -187,75 +193,77 @@ def installs(plan: Plan) -> list[str]:
 
 
 def own_pace(plan: Plan) -> list[str]:
-    """Return what is not pawl's own of the pace at which pods move, such as "settle 20"."""
+    """Return the eviction pace settings that differ from the defaults, such as "settle 20"."""
     pace = asdict(plan.pace).items()
     return [f"{name} {value:g}" for name, value in pace if value != getattr(Pace(), name)]
 
 
 def _step_lines(number: int, step: Step, said: dict[str, list[str]]) -> list[str]:
-    """Return the lines of a step. What it has in common with the last one of its kind, and a way
-    back that stays the same, is `said` already."""
+    """Return the lines that describe a step, omitting repeated details.
+
+    `said` holds the last rollback path shown and the last details shown for each kind of step. This
+    function updates it.
+    """
     time = f"  [{duration(step.seconds)}]" if step.seconds else ""
     guards = step.action.guards if isinstance(step.action, Soak) else None
-    told = {
+    fields = {
         "approval": step.approval,
         "while": f"{gate_condition.sentence(guards)}." if guards else "",
         "risk": step.risk,
         "disruption": "" if step.disruption == "none" else step.disruption,
     }
-    own = [f"      {step.why}", *(f"      {k:<11}{v}" for k, v in told.items() if v)]
-    back = "" if step.exit.name == "none" else f"{step.exit.name}: {step.exit.how}"
+    details = [f"      {step.why}", *(f"      {k:<11}{v}" for k, v in fields.items() if v)]
+    rollback = "" if step.exit.name == "none" else f"{step.exit.name}: {step.exit.how}"
     lines = [f"{number:>4}. {step.id}{time}"]
-    if said.get(step.action.kind) != own:
-        lines += own
-    if back and said["exit"] != [back]:
-        lines.append(f"      {'way back':<11}{back}")
-    said |= {step.action.kind: own, "exit": [back]}
+    if said.get(step.action.kind) != details:
+        lines += details
+    if rollback and said["exit"] != [rollback]:
+        lines.append(f"      {'rollback':<11}{rollback}")
+    said |= {step.action.kind: details, "exit": [rollback]}
     return lines
 
 
 def _shortened(said: Iterable[tuple[type, list[str]]]) -> list[str]:
-    """Return the lines of steps, given with their kinds. Of a long row of one kind that has nothing
-    new to say, only the first are kept."""
+    """Join the lines of (action type, lines) pairs, truncating long runs of similar steps."""
     lines: list[str] = []
     for (_, bare), row in groupby(said, key=lambda s: (s[0], len(s[1]) == 1)):
-        steps = [own for _, own in row]
+        steps = [step_lines for _, step_lines in row]
         if not bare or len(steps) <= LONG_ROW:
             lines += chain.from_iterable(steps)
             continue
         lines += chain.from_iterable(steps[:KEPT_OF_ROW])
-        lines.append(f"      and {len(steps) - KEPT_OF_ROW} more like these; -o table has them all")
+        lines.append(f"      and {len(steps) - KEPT_OF_ROW} more like these; -o table lists all")
     return lines
 
 
 def text(plan: Plan) -> str:
-    """Return the whole plan as text; what repeats from one step to the next is said once."""
+    """Return the whole plan as text. Details that repeat between steps are shown once."""
     lines = summary(plan)
-    if told := times(plan):
-        lines += [told]
+    if sources := times(plan):
+        lines += [sources]
     if plan.findings:
         lines += ["", "Findings", *(f"  {line}" for line in findings(plan.findings))]
     if plan.temporary_changes:
-        lines += ["", "Loosened while pods move, and given back"]
+        lines += ["", "Temporary changes (reverted after the pods have moved)"]
         lines += [f"  {x.workload}: {LOOSENED[x.what]}" for x in plan.temporary_changes]
-    if own := own_pace(plan):
-        lines += ["", f"Pods move at a pace of your own: {', '.join(own)} (policy.pace)"]
+    if overrides := own_pace(plan):
+        lines += ["", f"Custom eviction pace: {', '.join(overrides)} (policy.pace)"]
     if plan.notes:
         lines += ["", "Urgent release notes", *(f"  {line}" for line in notes(plan))]
     if new := installs(plan):
-        lines += ["", "Installed, by SHA-256", *(f"  {line}" for line in new)]
+        lines += ["", "Binaries to install (SHA-256)", *(f"  {line}" for line in new)]
     if plan.asked:
-        lines += ["", f"Asked whether they take what is in use: {', '.join(plan.asked)}"]
-    for left in plan.left_out:
-        lines += ["", f"Not looked at: {left.what} ({left.why})"]
-    said: dict[str, list[str]] = {"exit": []}
+        lines += ["", f"Tested against the current configuration: {', '.join(plan.asked)}"]
+    for skipped in plan.left_out:
+        lines += ["", f"Not checked: {skipped.what} ({skipped.why})"]
+    shown: dict[str, list[str]] = {"exit": []}
     number, when = 0, predict.schedule(plan.steps)
     for phase, row in groupby(plan.steps, key=lambda s: s.phase):
         steps = list(row)
         total = duration(predict.busy_seconds(when[s.id] for s in steps))
         lines += ["", f"{PHASES[phase]}  ({counted(len(steps), 'step')}, {total})"]
-        said = {"exit": said["exit"]}
+        shown = {"exit": shown["exit"]}
         numbered = enumerate(steps, number + 1)
-        lines += _shortened([(type(s.action), _step_lines(i, s, said)) for i, s in numbered])
+        lines += _shortened([(type(s.action), _step_lines(i, s, shown)) for i, s in numbered])
         number += len(steps)
     return "\n".join([*lines, "", f"Digest {plan.digest}"])

@@ -1,4 +1,4 @@
-"""How often a plan restarts static pods and takes the whole API away, as it says beforehand."""
+"""Predicts how often a plan restarts static pods and how often it causes API downtime."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from pawl.rules import quorum
 
 
 def of_pods(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
-    """Return how often the steps of a plan for `state` stop each kind of static pod, on the machine
-    where they do it most; nothing for a cluster without any."""
+    """Return the maximum number of restarts on any one host for each static pod component.
+
+    `state` is the cluster before the first step. The result is empty if it has no static pods.
+    """
     if not any(i.pod for h in state.hosts for i in h.installed):
         return {}
     stops: Counter[tuple[str, str]] = Counter()
@@ -23,9 +25,13 @@ def of_pods(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
             if isinstance(step.action, SwapNode):
                 stops.update((host.name, c) for c in step.action.started_anew)
                 continue
-            for it in host.installed:
-                if it.pod and it.up and not worst.installed(host.name, it.component).up:
-                    stops[host.name, it.component] += 1
+            for installed in host.installed:
+                if (
+                    installed.pod
+                    and installed.up
+                    and not worst.installed(host.name, installed.component).up
+                ):
+                    stops[host.name, installed.component] += 1
         state = step.action.after(state)
     most: dict[str, int] = {}
     for (_, component), times in sorted(stops.items(), key=lambda s: s[0][1]):
@@ -34,8 +40,10 @@ def of_pods(steps: Iterable[Step], state: ClusterState) -> dict[str, int]:
 
 
 def of_the_api(steps: Iterable[Step], state: ClusterState) -> int:
-    """Return how many steps of a plan for `state` leave nobody to answer API requests meanwhile, as
-    where there is a single API server, or a single etcd member."""
+    """Return the number of steps during which the Kubernetes API is unavailable.
+
+    Such steps occur in clusters with a single API server or a single etcd member.
+    """
     times = 0
     for step in steps:
         times += _answers(state) and not _answers(step.action.during(state))

@@ -1,1 +1,1 @@
-"""Pure judgement: version skew, quorum, checks, what to do next."""
+"""Side-effect-free rules: version skew, quorum, preflight checks, and a run's next action."""

@@ -1,4 +1,4 @@
-"""Which add-ons of pawl.yaml a plan upgrades."""
+"""Selects the add-ons in pawl.yaml that a plan upgrades."""
 
 from __future__ import annotations
 
@@ -11,17 +11,20 @@ from pawl.model.version import arrived
 
 
 def going_along(target: Target, config: Config) -> list[AddOnConfig]:
-    """Return the add-ons that go with this target: those that come `before` with the control plane,
-    the others with the nodes of all pools."""
+    """Return the configured add-ons that an upgrade to `target` includes.
 
-    def goes_along(own: AddOnConfig) -> bool:
-        part = "control-plane" if own.when == "before" else "nodes"
-        wanted = not target.only or part in target.only
-        return bool(target.kubernetes) and wanted and not (part == "nodes" and target.pool)
+    Add-ons with `when: before` are included if the control plane is upgraded. The others are
+    included if the nodes of all pools are upgraded.
+    """
 
-    return [own for own in config.add_ons if goes_along(own)]
+    def in_scope(add_on: AddOnConfig) -> bool:
+        part = "control-plane" if add_on.when == "before" else "nodes"
+        included = not target.only or part in target.only
+        return bool(target.kubernetes) and included and not (part == "nodes" and target.pool)
+
+    return [add_on for add_on in config.add_ons if in_scope(add_on)]
 
 
 def behind(own: AddOnConfig, state: ClusterState) -> bool:
-    """Return whether the add-on is known to run an older release than pawl.yaml names."""
+    """Return whether the add-on is known to run an older release than pawl.yaml specifies."""
     return arrived(release_of(state.add_on(own.workload)), "", own.release) is False

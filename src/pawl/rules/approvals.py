@@ -1,4 +1,4 @@
-"""Which approvals a run still needs, as sentences with the command that gives them."""
+"""Determines which approvals a run still needs, and the commands that grant them."""
 
 from __future__ import annotations
 
@@ -11,32 +11,35 @@ from pawl.rules.run_view import RunView
 
 
 def asked(plan: Plan) -> tuple[str, ...]:
-    """Return the names of all that can be approved of a plan: itself, and its points of no return
-    that ask for it."""
+    """Return the names of a plan's approvals: "plan", then those of its points of no return."""
     return ("plan", *dict.fromkeys(s.approval for s in plan.steps if s.approval))
 
 
 def newer(plans: Iterable[str], ran: Collection[str]) -> tuple[str, ...]:
-    """Return those of the plans, the newest first, that were made after all that `ran`: one that
-    was approved before an earlier upgrade is not meant any more."""
+    """Return the digests in `plans` (newest first) that are newer than every plan in `ran`.
+
+    A plan that was approved before an earlier upgrade ran is obsolete.
+    """
     return tuple(takewhile(lambda digest: digest not in ran, plans))
 
 
 def newest_approved(plans: Iterable[str], given: RunView) -> str:
-    """Return the plan that runs next where nobody names one, "" for none. One that was made after
-    it is only looked at so far."""
+    """Return the digest of the newest approved plan, or "" if no plan is approved.
+
+    This plan runs when the operator does not name one. Newer plans without approval are ignored.
+    """
     return next((digest for digest in plans if given.approved(digest, "plan")), "")
 
 
 def of_plan(plan: Plan, view: RunView, policy: PolicyConfig) -> str:
-    """Return why nothing of the plan may begin; "" once it is approved, or needs no approval."""
+    """Return a message if the plan still needs approval to start, otherwise ""."""
     if "plan" not in policy.approvals or view.approved(plan.digest, "plan"):
         return ""
     return f"The plan needs an approval: pawl approve {plan.digest[:12]}."
 
 
 def of_step(plan: Plan, step: Step, view: RunView) -> str:
-    """Return why this step may not begin; "" once it is approved, or needs no approval."""
+    """Return a message if the step still needs approval to start, otherwise ""."""
     if not step.approval or view.approved(plan.digest, step.approval):
         return ""
     return (
@@ -46,9 +49,9 @@ def of_step(plan: Plan, step: Step, view: RunView) -> str:
 
 
 def missing(plan: Plan, view: RunView, policy: PolicyConfig) -> dict[str, str]:
-    """Return the approvals that the run waits for now by its journal, each with its sentence."""
+    """Return the approvals that the run is waiting for, as a map from name to message."""
     if why := of_plan(plan, view, policy):
         return {"plan": why}
     done = set(view.done)
-    turn = (s for s in plan.steps if s.id not in done and done.issuperset(s.after))
-    return {s.approval: why for s in turn if (why := of_step(plan, s, view))}
+    ready = (s for s in plan.steps if s.id not in done and done.issuperset(s.after))
+    return {s.approval: why for s in ready if (why := of_step(plan, s, view))}

@@ -26,5 +26,5 @@ def canary_host(state: ClusterState, minor: Minor) -> str | None:
     controllers = (version_of(c.component, c, state) for c in state.controllers)
     if len(upgraded) != 1 or any(v and v.minor_line >= minor for v in controllers):
         return None
-    host, runs = upgraded[0]
-    return host if runs == minor else None
+    host, running = upgraded[0]
+    return host if running == minor else None

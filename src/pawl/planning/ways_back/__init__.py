@@ -1,8 +1,9 @@
-"""Which ways back are open, and the plan that takes one: the one answer for a plan's text, the
-gates, `pawl rollback` and the report.
+"""Determines the available rollback paths and builds rollback plans.
 
-    undo      how each kind of step goes back, by the plan and the cluster as it is
-    ways      the ways that are open now, the cheapest first
-    steps     the plan that takes one of them
-    restore   the commands that put a snapshot of etcd back, where nothing else is left
+The plan's text, approvals, `pawl rollback` and the report all use this package.
+
+    undo      how to roll back each kind of step, given the current cluster state
+    ways      the rollback paths that are available now, cheapest first
+    steps     the plan that executes a rollback path
+    restore   the commands that restore an etcd snapshot, as a last resort
 """

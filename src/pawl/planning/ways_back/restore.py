@@ -55,7 +55,7 @@ PLACE = 'cp -- "$1" "$2.pawl"; chmod 0755 "$2.pawl"; mv -f -- "$2.pawl" "$2"'
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
-    """One step of the procedure on one host."""
+    """One step of the etcd snapshot restore procedure on one host."""
 
     host: str
     do: Literal["lay", "stop", "put", "choose", "start", "verify"]
@@ -107,20 +107,23 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def restored(plan: Plan, state: ClusterState, made: Kept) -> Restored:
-    """Return which version of each component runs where once this backup is put back: etcd's of
-    then, and for a control plane that serves a newer minor since, the one before it."""
-    found = {("etcd", m.host): made.backup.etcd for m in state.members}
+    """Return the version that each (component, host) must run after this snapshot is restored.
+
+    etcd returns to the version that took the snapshot. Control plane components return to the
+    version that they ran before the snapshot's hop.
+    """
+    versions = {("etcd", m.host): made.backup.etcd for m in state.members}
     hop = f"{made.backup.step.rpartition('/')[0]}/"
     before = {
         marks.base(_host(step.action)): step.action.source
         for step in plan.steps
         if step.id.startswith(hop) and isinstance(step.action, SwapApiServer | AddControlPlane)
     }
-    for server in state.api_servers:  # it may be the successor of that machine by now
+    for server in state.api_servers:  # The original machine may have been replaced since.
         if source := before.get(marks.base(server.host)):
-            beside = [c.component for c in state.controllers if c.host == server.host]
-            found |= {(c, server.host): source for c in (API_SERVER, *beside)}
-    return found
+            controllers = [c.component for c in state.controllers if c.host == server.host]
+            versions |= {(c, server.host): source for c in (API_SERVER, *controllers)}
+    return versions
 
 
 def _host(action: SwapApiServer | AddControlPlane) -> str:
@@ -211,25 +214,25 @@ def orders(
     members = members or sorted(m.host for m in state.members)
     servers = sorted(a.host for a in state.api_servers)
     etcd = versions.get(("etcd", members[0]), "")
-    found = [Order(host=h, do="lay", version=etcd) for h in members]
-    found += [Order(host=h, do="stop", component=API_SERVER) for h in servers]
-    found += [Order(host=h, do="stop") for h in members]
-    found += [Order(host=h, do="put", version=etcd) for h in members]
-    found += [
+    steps = [Order(host=h, do="lay", version=etcd) for h in members]
+    steps += [Order(host=h, do="stop", component=API_SERVER) for h in servers]
+    steps += [Order(host=h, do="stop") for h in members]
+    steps += [Order(host=h, do="put", version=etcd) for h in members]
+    steps += [
         Order(host=host, do="choose", component=component, version=version)
         for (component, host), version in versions.items()
     ]
-    found += [Order(host=h, do="start") for h in members]
-    found += [Order(host=members[0], do="verify")]
-    found += [Order(host=h, do="start", component=API_SERVER) for h in servers]
-    found += [Order(host=c.host, do="start", component=c.component) for c in state.controllers]
+    steps += [Order(host=h, do="start") for h in members]
+    steps += [Order(host=members[0], do="verify")]
+    steps += [Order(host=h, do="start", component=API_SERVER) for h in servers]
+    steps += [Order(host=c.host, do="start", component=c.component) for c in state.controllers]
     nodes = {n.host or n.name: bool(n.kube_proxy) for n in state.nodes} or {
         h.name: h.of("kube-proxy").up for h in state.hosts if h.of("kubelet").up
     }
     for host, has_proxy in nodes.items():
         parts = ("kubelet", "kube-proxy") if has_proxy else ("kubelet",)
-        found += [Order(host=host, do="start", component=c) for c in parts]
-    return tuple(found)
+        steps += [Order(host=host, do="start", component=c) for c in parts]
+    return tuple(steps)
 
 
 def describe(order: Order) -> str:

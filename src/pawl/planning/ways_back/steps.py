@@ -1,8 +1,9 @@
-"""The plan that takes a way back.
+"""Builds the plan that executes a rollback.
 
-A rollback is no special mode. It is a plan with its own digest, made by the planners of each part
-with what ran before as their target, run by the same runner under the same invariants. So it
-survives crashes, pauses and approvals like any other. The newest part goes back first.
+A rollback is an ordinary plan with its own digest. The regular planners build it with the previous
+versions as their target, and the same runner executes it under the same invariants. It therefore
+handles crashes, pauses and approvals like any other plan. The most recent changes are rolled back
+first.
 """
 
 from __future__ import annotations
@@ -53,29 +54,36 @@ from pawl.rules.run_view import RunView
 PREFIX = "back/"
 
 Restored = Mapping[tuple[str, str], str]
-"""(component, host) -> the version that runs there once a snapshot is put back."""
+"""The version that each (component, host) runs after a snapshot restore."""
 
 
 def plan_back(
     plan: Plan, view: RunView, state: ClusterState, config: Config, kept: str = ""
 ) -> Plan:
-    """Return the plan that takes back what `plan` did after the step `kept` ("" for all of it).
+    """Return a plan that rolls back the changes that `plan` made after step `kept`.
 
-    Raises `Refused` with every reason when a step on the way cannot go back without a loss, or when
-    there is nothing to take back."""
+    An empty `kept` rolls back the whole run.
+
+    Raises:
+        Refused: A step cannot be rolled back without data loss, or there is nothing to roll back.
+    """
     changed = _changed_after(plan, view, state, kept)
-    if closed := [back.exit.how for _, back in changed if back.closed]:
+    if blockers := [rollback.exit.how for _, rollback in changed if rollback.closed]:
         raise Refused(
             [
                 f"PAWL-P008 {reason.rstrip('.')}. Run `pawl rollback` to list the remaining "
                 "rollback paths."
-                for reason in dict.fromkeys(closed)
+                for reason in dict.fromkeys(blockers)
             ]
         )
     actions = [a for step, _ in changed for a in _apart(step.action)]
-    warnings = tuple(_best_effort_warning(step, back) for step, back in changed if back.best_effort)
-    found = _plan(plan, Origin(run=view.run, kept=kept), actions, state, config, warnings=warnings)
-    if found is None:
+    warnings = tuple(
+        _best_effort_warning(step, rollback) for step, rollback in changed if rollback.best_effort
+    )
+    rollback_plan = _plan(
+        plan, Origin(run=view.run, kept=kept), actions, state, config, warnings=warnings
+    )
+    if rollback_plan is None:
         raise Refused(
             [
                 f"PAWL-P008 There is nothing to roll back: nothing was changed after "
@@ -83,7 +91,7 @@ def plan_back(
                 "changes."
             ]
         )
-    return found
+    return rollback_plan
 
 
 def _best_effort_warning(step: Step, back: Undo) -> Finding:
@@ -100,14 +108,16 @@ def _best_effort_warning(step: Step, back: Undo) -> Finding:
 def plan_before_restore(
     plan: Plan, view: RunView, state: ClusterState, config: Config, kept: str, restored: Restored
 ) -> Plan | None:
-    """Return what is to be done before the snapshot of the step `kept` is put back: what came after
-    it goes back as far as it can without a loss, and the `restored` binaries are staged. None where
-    nothing is left to do. Members of etcd are left as they are: their data is put back anyway."""
+    """Return the plan to run before restoring the snapshot of step `kept`, or None if not needed.
+
+    The plan rolls back all later changes that can be reverted without data loss, and stages the
+    binaries in `restored`. It skips etcd members, because the restore replaces their data anyway.
+    """
     changed = _changed_after(plan, view, state, kept)
     actions: list[AnyAction] = [
         action
-        for step, back in changed
-        if not (back.closed or back.best_effort) and step.phase != "etcd"
+        for step, rollback in changed
+        if not (rollback.closed or rollback.best_effort) and step.phase != "etcd"
         for action in _apart(step.action)
         if not isinstance(action, SwapMember)
     ]
@@ -115,7 +125,7 @@ def plan_before_restore(
 
 
 def _apart(action: AnyAction) -> tuple[AnyAction, ...]:
-    """Return what goes back of a step, as steps of their own."""
+    """Split a combined action into the parts that are rolled back separately."""
     return action.apart if isinstance(action, SwapControlPlaneNode) else (action,)
 
 
@@ -143,8 +153,10 @@ def _plan(
     ready: Restored | None = None,
     warnings: tuple[Finding, ...] = (),
 ) -> Plan | None:
-    """Return the plan that takes back these actions, given with the newest first, and lays binaries
-    `ready`; None where that leaves nothing to do."""
+    """Return a plan that reverts `actions` (newest first) and stages the binaries in `ready`.
+
+    Return None if the plan would have no steps.
+    """
     draft = Draft(
         state=state,
         target=_target(plan, actions, state),
@@ -159,20 +171,20 @@ def _plan(
     _etcd(draft, actions)
     _add_ons(draft, actions, "before")
     for (component, host), version in (ready or {}).items():
-        there = draft.state.host(host)
-        if there is None or there.of(component).chosen == version:
-            continue  # it goes, as its predecessor still stands; or that runs already
+        facts = draft.state.host(host)
+        if facts is None or facts.of(component).chosen == version:
+            continue  # The host is being retired, or already has this version.
         draft.add(
             f"restore/stage/{component}/{host}",
             StageBinaries(host=host, component=component, version=version),
             phase="etcd" if component == "etcd" else "control-plane",
-            why="It runs once the snapshot is put back.",
+            why="Stages the binary that will run after the snapshot is restored.",
         )
     if draft.problems:
         raise Refused(draft.problems)
     if not draft.steps:
         return None
-    draft.add("landed", Landed(), why="Checks that each component runs its old release again.")
+    draft.add("landed", Landed(), why="Verifies that every component runs its previous version.")
     return Plan(
         cluster=plan.cluster,
         target=draft.target,
@@ -187,16 +199,22 @@ def _plan(
 
 
 def _named(step: Step) -> Step:
-    """Return the step under a name that tells it from one on the way there."""
-    again = replace(NOTHING, how="It goes back already; to go forward again, make a new plan.")
+    """Return the step with prefixed IDs that distinguish it from the upgrade's steps."""
+    no_rollback = replace(
+        NOTHING, how="This is already a rollback. To upgrade again, make a new plan."
+    )
     return replace(
-        step, id=PREFIX + step.id, after=tuple(PREFIX + a for a in step.after), exit=again
+        step, id=PREFIX + step.id, after=tuple(PREFIX + a for a in step.after), exit=no_rollback
     )
 
 
 def _target(plan: Plan, actions: list[AnyAction], state: ClusterState) -> Target:
-    """Return what ran before, as a target. The oldest steps come last, and decide. Members whose
-    machines were made anew get the old image, but a downgrade wants them as they are."""
+    """Return a target with the versions that the cluster ran before these actions.
+
+    `actions` is ordered newest first, so the oldest action determines each version. Replaced etcd
+    machines are replaced again with the old image, except in an online downgrade, which must be
+    done in place.
+    """
     etcd = kubernetes = ""
     for action in actions:
         if isinstance(action, SwapMember):
@@ -205,8 +223,8 @@ def _target(plan: Plan, actions: list[AnyAction], state: ClusterState) -> Target
             etcd = max(plan.source.versions["etcd"], key=Version.parse)
         elif source := action.source:
             kubernetes = source
-    same = bool(etcd) and not plan_etcd.needs_downgrade(state, Version.parse(etcd))
-    rebuilt = same and any(isinstance(a, ReplaceEtcdMachine) for a in actions)
+    without_downgrade = bool(etcd) and not plan_etcd.needs_downgrade(state, Version.parse(etcd))
+    rebuilt = without_downgrade and any(isinstance(a, ReplaceEtcdMachine) for a in actions)
     return replace(
         plan.target,
         kubernetes=kubernetes,
@@ -217,7 +235,7 @@ def _target(plan: Plan, actions: list[AnyAction], state: ClusterState) -> Target
 
 
 def _add_ons(draft: Draft, actions: list[AnyAction], when: str) -> None:
-    """Take back the add-ons that were changed `before` the control plane, or `after` it."""
+    """Roll back the add-ons that were upgraded `when` ("before" or "after") the control plane."""
     for action in actions:
         if isinstance(action, InstallAddOn) and action.when == when:
             plan_add_ons.own_back(draft, action)
@@ -242,12 +260,12 @@ def _nodes(draft: Draft, actions: list[AnyAction]) -> None:
             for name in (old, new):
                 if draft.state.node(name) is None and draft.state.machine(name) is not None:
                     plan_nodes.remove(draft, name, Version.parse(action.source))
-    closed = [n for a in actions if isinstance(a, CloseNodes) for n in a.nodes]
-    if closed:
+    cordoned = [n for a in actions if isinstance(a, CloseNodes) for n in a.nodes]
+    if cordoned:
         draft.add(
             "nodes/open",
-            OpenNodes(nodes=tuple(n for n in closed if draft.state.node(n) is not None)),
-            why="The old nodes that still stand are needed again.",
+            OpenNodes(nodes=tuple(n for n in cordoned if draft.state.node(n) is not None)),
+            why="Uncordons the remaining old nodes, so that they can run pods again.",
         )
     for sources, replace_them in ((replaced, True), (in_place, False)):
         for source in dict.fromkeys(sources.values()):
@@ -275,8 +293,8 @@ def _control_plane(draft: Draft, actions: list[AnyAction], *, best_effort: bool)
 
 def _etcd(draft: Draft, actions: list[AnyAction]) -> None:
     swaps = [a for a in actions if isinstance(a, SwapMember)]
-    lowered = any(Version.parse(a.source) > Version.parse(a.target) for a in swaps)
-    if lowered or any(isinstance(a, EnableEtcdDowngrade) for a in actions):
+    downgraded = any(Version.parse(a.source) > Version.parse(a.target) for a in swaps)
+    if downgraded or any(isinstance(a, EnableEtcdDowngrade) for a in actions):
         plan_etcd.undo_downgrade(draft)
     elif swaps:
         plan_etcd.plan_etcd(draft)

@@ -1,12 +1,13 @@
-"""How each kind of step goes back, told from the step and the cluster as it is now.
+"""Determines how to roll back each kind of step, given the current cluster state.
 
-What closes a way:
-  etcd            the old binary refuses to start once the cluster version has gone past its minor;
-                  then the online downgrade is the way, where etcd offers one
-  API servers     once one of them serves the new minor itself, objects may be stored that the old
-                  binary does not know; until then (the two-step upgrade) the old binary is the way
-  a canary        without emulation, the first API server rolls back as a best effort until a second
-                  component is upgraded
+These events end a rollback path:
+
+- etcd: the old binary cannot start once the cluster version is past its minor. After that, only
+  an online downgrade remains, if etcd supports one.
+- API servers: once any of them serves the new minor without emulation, etcd may contain objects
+  that the old binary cannot read. Until then, the old binary can be restored.
+- A canary API server: without emulation, the first API server can be rolled back as a best effort
+  until a second component is upgraded.
 """
 
 from __future__ import annotations
@@ -49,8 +50,13 @@ BEST_EFFORT = "best-effort"
 
 
 class Undo(NamedTuple):
-    """How a step goes back. `closed`: not without a loss, and `exit.how` says why. `stays`: why a
-    part of it cannot, and stays as it is; "" where all of it goes back."""
+    """Describes whether and how a step can be rolled back.
+
+    Attributes:
+        exit: The rollback path.
+        closed: Whether a rollback would lose data. If so, `exit.how` gives the reason.
+        stays: The reason why part of the step cannot be rolled back, or "" if all of it can.
+    """
 
     exit: Exit
     closed: bool = False
@@ -70,7 +76,7 @@ def _closed(why: str) -> Undo:
 
 
 def undo(action: Action, state: ClusterState) -> Undo | None:
-    """Return how the step goes back; None where it has changed nothing that still stands."""
+    """Return how to roll back an action, or None if none of its changes are in effect."""
     match action:
         case FinishEmulation():
             return _serves(action.host, Minor.parse(action.target), state)
@@ -85,9 +91,10 @@ def undo(action: Action, state: ClusterState) -> Undo | None:
         case SwapController():
             return _controller(action, state)
         case SwapNode():
-            return _way("old-binary", f"Nodes go back to kubelet {action.source}, drained again.")
+            how = f"Nodes are drained again and rolled back to kubelet {action.source}."
+            return _way("old-binary", how)
         case Swap():
-            how = f"{action.component} goes back to {action.source}, node by node."
+            how = f"{action.component} is rolled back to {action.source}, one node at a time."
             return _way("old-binary", how)
         case EnableEtcdDowngrade():
             return _CANCEL if _lowering(state) else None
@@ -96,24 +103,24 @@ def undo(action: Action, state: ClusterState) -> Undo | None:
         case AddNode() | RetireNode():
             return _node_machine(action, state)
         case CloseNodes():
-            closed = any(marks.closed(n) for n in state.nodes if n.name in action.nodes)
-            return _OLD_NODES if closed else None
+            cordoned = any(marks.closed(n) for n in state.nodes if n.name in action.nodes)
+            return _OLD_NODES if cordoned else None
         case UpgradeAddOns() if changed := action.changed(state):
             names = " and ".join(map(name_of, changed))
-            return _way("old-add-on", f"The old images of {names} are put back.")
+            return _way("old-add-on", f"The previous images of {names} are restored.")
         case InstallAddOn() if release_of(state.add_on(action.workload)) == action.new:
-            how = f"{name_of(action.workload)} goes back to {action.old}, by the same command."
+            how = f"{name_of(action.workload)} is rolled back to {action.old} by its installer."
             return _way("old-add-on", how)
     return None
 
 
 def _stands(action: Swap, state: ClusterState) -> bool:
-    """Return whether the swap left anything to undo, even if only half of it."""
+    """Return whether an in-place upgrade has left any change to revert, even a partial one."""
     if action.source in ("", action.target):
         return False
-    own = {"emulate": ""} if action.emulate else {}
-    exchanged = replace(action, source=action.target, target=action.source, **own)
-    return exchanged.reached(state) is not True
+    overrides = {"emulate": ""} if action.emulate else {}
+    reverse = replace(action, source=action.target, target=action.source, **overrides)
+    return reverse.reached(state) is not True
 
 
 # -- etcd ------------------------------------------------------------------------------------------
@@ -121,34 +128,35 @@ def _stands(action: Swap, state: ClusterState) -> bool:
 
 def _etcd(action: SwapMember, state: ClusterState) -> Undo:
     source, target = Version.parse(action.source), Version.parse(action.target)
-    if source > target:  # it was a way down
+    if source > target:  # The step was a downgrade.
         if _lowering(state):
             return _CANCEL
-        return _way("upgrade", f"etcd goes forward to {source} again.")
+        return _way("upgrade", f"etcd is upgraded to {source} again.")
     cluster = coming_minor(state) or source.minor_line
     if cluster <= source.minor_line:
         return _way(
-            "old-binary", f"etcd members go back to {source} on their present data, one by one."
+            "old-binary",
+            f"etcd members are rolled back to {source} one at a time, keeping their data.",
         )
     rule = etcd.downgrade_rule(cluster, source.minor_line)
     if rule is not None and source >= rule.at_least:
-        return _way("downgrade", f"etcd goes back to {source} by its online downgrade.")
+        return _way("downgrade", f"etcd is rolled back to {source} with an online downgrade.")
     return _closed(
-        f"etcd's cluster version is {cluster}: etcd {source} refuses to start, and there is no "
-        "online downgrade to it."
+        f"etcd's cluster version is {cluster}, so etcd {source} cannot start, and there is no "
+        "online downgrade to that version."
     )
 
 
 def _lowering(state: ClusterState) -> bool:
     """Return whether a downgrade is enabled and a member still runs the newer binary."""
     pinned = [m for x in state.members if (m := minor_of(x.downgrade_target or ""))]
-    run = [m for x in state.members if (m := minor_of(x.version or ""))]
-    return bool(pinned) and (len(run) < len(state.members) or max(run) > min(pinned))
+    running = [m for x in state.members if (m := minor_of(x.version or ""))]
+    return bool(pinned) and (len(running) < len(state.members) or max(running) > min(pinned))
 
 
 _CANCEL = _way(
     "downgrade-cancel",
-    "The downgrade is cancelled; members that were lowered get the newer binary.",
+    "The etcd downgrade is canceled, and downgraded members return to the newer binary.",
 )
 
 
@@ -156,33 +164,34 @@ _CANCEL = _way(
 
 
 def _server(host: str, state: ClusterState) -> ApiServer | None:
-    """Return the API server of this host, or of the machine that has taken its place since."""
+    """Return the API server on `host`, or on the machine that has replaced it."""
     same = (a for a in state.api_servers if marks.base(a.host) == marks.base(host))
     return state.api_server(host) or next(same, None)
 
 
 def _serves(host: str, minor: Minor, state: ClusterState) -> Undo | None:
-    """Return the closed way back if this API server serves `minor` or newer without emulation."""
+    """Return an unavailable rollback if the host's API server serves `minor` or later, else
+    None."""
     server = _server(host, state)
-    if server is not None and server.version is None:  # stopped: what it was started as, last
+    if server is not None and server.version is None:  # Stopped: use its last known version.
         last = version_of("kube-apiserver", server, state)
         server = replace(server, version=str(last) if last else None)
-    acts_as = effective(server, state) if server else None
-    if acts_as is None or acts_as < minor:
+    served = effective(server, state) if server else None
+    if served is None or served < minor:
         return None
     return _closed(
-        f"API servers serve {acts_as} without emulation, and may have stored what older binaries "
-        "do not know."
+        f"API servers serve {served} without emulation and may have stored data that older "
+        "binaries cannot read."
     )
 
 
 def _api_server(action: SwapApiServer, state: ClusterState) -> Undo:
     source, target = Version.parse(action.source), Version.parse(action.target)
     if source.minor_line > target.minor_line:
-        return _closed(f"It goes back already; forward again is a new plan to {source}.")
+        return _closed(f"This is already a rollback. To return to {source}, make a new plan.")
     server = state.api_server(action.host)
     if action.emulate and server is not None and server.version is None:
-        return _control_plane(source)  # it was stopped, and is never started but as the old minor
+        return _control_plane(source)  # It is stopped, and only ever starts with emulation.
     crosses = source.minor_line < target.minor_line and not action.emulate
     if crosses and canary_host(state, target.minor_line) == action.host:
         return _way(
@@ -197,27 +206,32 @@ def _api_server(action: SwapApiServer, state: ClusterState) -> Undo:
 def _controller(action: SwapController, state: ClusterState) -> Undo:
     source, target = Version.parse(action.source), Version.parse(action.target)
     if source.minor_line > target.minor_line:
-        return _closed(f"It goes back already; forward again is a new plan to {source}.")
+        return _closed(f"This is already a rollback. To return to {source}, make a new plan.")
     span = skew.api_range(state)
     if span is not None and span[1] > source.minor_line:
-        return _way("old-binary", f"Controllers go back to {source}; API servers stay.")
+        how = f"Controllers are rolled back to {source}; API servers keep their version."
+        return _way("old-binary", how)
     return _control_plane(source)
 
 
 def _control_plane_node(action: SwapControlPlaneNode, state: ClusterState) -> Undo | None:
-    closed = _serves(action.host, Minor.parse(action.target), state)
+    blocked = _serves(action.host, Minor.parse(action.target), state)
     if not any(_stands(part, state) for part in action.apart):
-        return closed
-    how = f"Kubelets and controllers of control planes go back to {action.source}, drained again"
+        return blocked
+    how = (
+        "Control plane nodes are drained again, and their kubelets and controllers are rolled back "
+        f"to {action.source}"
+    )
     if etcd := next((c.source for c in action.changes if isinstance(c, SwapMember)), ""):
         how = f"{how}, and etcd to {etcd}"
-    if closed is None:
+    if blocked is None:
         return _way("old-binary", f"{how}.")
-    return Undo(Exit(name="old-binary", how=f"{how}; API servers stay."), stays=closed.exit.how)
+    how = f"{how}; API servers keep their version."
+    return Undo(Exit(name="old-binary", how=how), stays=blocked.exit.how)
 
 
 def _control_plane(source: Version) -> Undo:
-    how = f"API servers and controllers go back to {source}, which knows all that was stored."
+    how = f"API servers and controllers are rolled back to {source}, which can read all their data."
     return _way("old-binary", how)
 
 
@@ -234,11 +248,11 @@ def _control_plane_machine(
     if server is None:
         return None
     if server.version == action.source and state.machine(old) is None:
-        return None  # it went back already
+        return None  # Already rolled back.
     return _way(
         "old-binary",
-        f"The control plane goes back to {source}: new machines are retired where the old one "
-        "still stands, and run the old binary where it does not.",
+        f"The control plane is rolled back to {source}. A new machine is retired if its "
+        "predecessor still exists, and otherwise restarts with the old binary.",
     )
 
 
@@ -247,22 +261,22 @@ def _control_plane_machine(
 
 def _node_machine(action: AddNode | RetireNode, state: ClusterState) -> Undo | None:
     old, new = pair(action)
-    still = state.node(old)
-    there = state.node(new) is not None or state.machine(new) is not None
-    if not there and not (still is not None and marks.touched(still)):
+    old_node = state.node(old)
+    new_exists = state.node(new) is not None or state.machine(new) is not None
+    if not new_exists and not (old_node is not None and marks.touched(old_node)):
         return None
     return _OLD_NODES
 
 
 _OLD_NODES = _way(
     "old-nodes",
-    "Old nodes that still stand take pods again, the others are made anew at the old version; the "
-    "new ones are retired.",
+    "Remaining old nodes are uncordoned, deleted ones are recreated at the old version, and the "
+    "new nodes are retired.",
 )
 
 
 def pair(action: AddedOrRetired) -> tuple[str, str]:
-    """Return the names of the old machine and of the new one that takes its place."""
+    """Return the names of the old machine and its replacement."""
     match action:
         case AddNode() | AddControlPlane():
             return action.replaces, action.machine

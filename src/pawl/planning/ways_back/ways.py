@@ -1,8 +1,8 @@
-"""The ways back that are open: at each step of a plan, and at any moment of a run.
+"""Lists the available rollback paths, for each step of a plan and at any moment of a run.
 
-A way takes back everything after the step that it keeps. The nearest comes first: it takes back the
-newest part of the plan alone, which costs least. Others go further back. Where a step on the way
-cannot go back without a loss, the last way is the snapshot that was made before it.
+A rollback path reverts everything after the last step that it keeps. The cheapest path comes first
+and reverts only the most recent part of the plan. Later paths revert more. If a step cannot be
+rolled back without data loss, the last path restores the snapshot taken before that step.
 """
 
 from __future__ import annotations
@@ -20,38 +20,42 @@ from pawl.planning.ways_back.undo import Undo, undo
 from pawl.rules import canary
 from pawl.rules.run_view import RunView
 
-NOTHING = Exit(name="none", how="Nothing was changed yet that would need a way back.")
+NOTHING = Exit(name="none", how="Nothing has changed yet, so no rollback is needed.")
 SNAPSHOT = "snapshot"
 EVIDENCE = "way-back"
-"""The name under which the journal keeps what `told` says when a run stops before its end."""
+"""The journal evidence name for the rollback advice (`told`) of a run that stops early."""
 
 
 class Way(msgspec.Struct, frozen=True, kw_only=True):
-    """A way back that is open. `kept` is the last step of the plan that stays ("": none does)."""
+    """An available rollback path. `kept` is the ID of the last step not reverted, or "" for
+    none."""
 
     exit: Exit
     kept: str
 
     @property
     def restores(self) -> bool:
-        """Return whether this way restores the snapshot that the step `kept` made."""
+        """Return whether this path restores the etcd snapshot that step `kept` took."""
         return self.exit.name == SNAPSHOT
 
 
 def with_exits(steps: Sequence[Step], state: ClusterState) -> tuple[Step, ...]:
-    """Return the steps of a plan for `state`, each with the way back that is open once it is done:
-    the first that `open_ways` gives then."""
-    told, found = NOTHING, []
+    """Return the steps, each annotated with the rollback path that is available after it.
+
+    `state` is the cluster before the first step. Each path is the first that `open_ways` would
+    return.
+    """
+    path, annotated = NOTHING, []
     backups: list[str] = []
     for step in steps:
         state = step.action.after(state)
         if isinstance(step.action, BackupEtcd):
             backups.append(step.id)
-        if back := undo(step.action, state):
-            restores = _snapshots(back.exit.how, backups) if back.closed else []
-            told = restores[0].exit if restores else back.exit
-        found.append(replace(step, exit=told))
-    return tuple(found)
+        if rollback := undo(step.action, state):
+            restores = _snapshots(rollback.exit.how, backups) if rollback.closed else []
+            path = restores[0].exit if restores else rollback.exit
+        annotated.append(replace(step, exit=path))
+    return tuple(annotated)
 
 
 def _snapshots(why: str, backups: Sequence[str]) -> list[Way]:
@@ -77,34 +81,36 @@ def _snapshots(why: str, backups: Sequence[str]) -> list[Way]:
 
 def _snapshot(why: str, backup: str, caveat: str = "") -> Way:
     how = (
-        f"{why} The snapshot of {backup} is put back: everything written since is lost, and "
-        f"the API is away meanwhile.{caveat}"
+        f"{why} The snapshot from step {backup} is restored: all later writes are lost, and the "
+        f"API is down during the restore.{caveat}"
     )
     return Way(exit=Exit(name=SNAPSHOT, how=how), kept=backup)
 
 
 def open_ways(plan: Plan, view: RunView, state: ClusterState) -> tuple[Way, ...]:
-    """Return the ways back that are open for this run now, the nearest first."""
-    found: list[Way] = []
-    told: list[Exit] = []
-    lost = ("", "")
-    """The first step of which a part cannot go back, and why."""
+    """Return the rollback paths that are currently available for this run, cheapest first."""
+    paths: list[Way] = []
+    later_parts: list[Exit] = []
+    blocker = ("", "")  # The first step that cannot be fully rolled back, and the reason.
     for kept, steps in _parts(plan):
         newest: Exit | None = None
-        for step, back in steps_to_undo(steps, view, state):
-            if back.closed:
+        for step, rollback in steps_to_undo(steps, view, state):
+            if rollback.closed:
                 if newest:
-                    found.append(Way(exit=_together([*told, newest]), kept=step.id))
-                lost = lost if lost[0] else (step.id, back.exit.how)
-                return (*found, *_restored(plan, view, *lost))
-            newest = newest or back.exit
-            lost = (step.id, back.stays) if back.stays else lost
-            if back.best_effort:
-                newest, lost = back.exit, (step.id, "Use this if the best-effort rollback fails.")
+                    paths.append(Way(exit=_together([*later_parts, newest]), kept=step.id))
+                blocker = blocker if blocker[0] else (step.id, rollback.exit.how)
+                return (*paths, *_restored(plan, view, *blocker))
+            newest = newest or rollback.exit
+            blocker = (step.id, rollback.stays) if rollback.stays else blocker
+            if rollback.best_effort:
+                newest, blocker = (
+                    rollback.exit,
+                    (step.id, "Use this if the best-effort rollback fails."),
+                )
         if newest:
-            told.append(newest)
-            found.append(Way(exit=_together(told), kept=kept))
-    return (*found, *_restored(plan, view, *lost))
+            later_parts.append(newest)
+            paths.append(Way(exit=_together(later_parts), kept=kept))
+    return (*paths, *_restored(plan, view, *blocker))
 
 
 def _restored(plan: Plan, view: RunView, step_id: str, why: str) -> list[Way]:
@@ -117,36 +123,36 @@ def _restored(plan: Plan, view: RunView, step_id: str, why: str) -> list[Way]:
 
 
 def told(plan: Plan, view: RunView, state: ClusterState) -> str:
-    """Return the nearest way back as a sentence with its command, for a run that was stopped."""
-    ways = open_ways(plan, view, state)
-    if not ways:
-        return (
-            "Nothing that was changed has to go back, or no way back is open: see `pawl rollback`."
-        )
-    how = ways[0].exit.how
-    if ways[0].restores:
-        return f"The only way back is a snapshot. {how} `pawl rollback` shows the commands."
-    return f"The way back is open: {how} See it with `pawl rollback`, take it with --yes."
+    """Describe the cheapest rollback path of a stopped run, and the command that executes it."""
+    paths = open_ways(plan, view, state)
+    if not paths:
+        return "No rollback is needed, or none is available. Run `pawl rollback` for details."
+    how = paths[0].exit.how
+    if paths[0].restores:
+        return f"Only a snapshot can roll this back. {how} `pawl rollback` prints the commands."
+    return f"A rollback is available: {how} Review it with `pawl rollback`; add --yes to run it."
 
 
 def steps_to_undo(
     steps: Sequence[Step], view: RunView, state: ClusterState
 ) -> Iterator[tuple[Step, Undo]]:
-    """Yield the steps that have changed something which still stands, the newest first."""
+    """Yield each step whose changes are still in effect, with its rollback, newest first."""
     for step in reversed(steps):
-        seen = view.step(step.id)
-        if (seen.attempts or seen.done) and (back := undo(step.action, state)):
-            yield step, back
+        progress = view.step(step.id)
+        if (progress.attempts or progress.done) and (rollback := undo(step.action, state)):
+            yield step, rollback
 
 
 def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
-    """Yield (the last step before it, its steps) of each part and hop of the plan ("etcd/3.6.14"),
-    the last one first."""
+    """Yield (ID of the preceding step, steps) for each part of the plan, last part first.
+
+    A part is one hop of one component, such as "etcd/3.6.14".
+    """
     parts: list[tuple[str, list[Step]]] = []
     name = ("", "")
     for before, step in zip(("", *(s.id for s in plan.steps)), plan.steps, strict=False):
         phase, hop = [*step.id.split("/"), ""][:2]
-        begins = ("nodes" if phase == "add-ons" else phase, hop)  # a node goes back with its proxy
+        begins = ("nodes" if phase == "add-ons" else phase, hop)  # kube-proxy belongs to the nodes.
         if begins != name or not parts:
             parts.append((before, []))
             name = begins
@@ -155,5 +161,5 @@ def _parts(plan: Plan) -> Iterator[tuple[str, list[Step]]]:
 
 
 def _together(exits: Sequence[Exit]) -> Exit:
-    """Return one exit for several that are taken one after the other."""
+    """Combine consecutive rollback paths into a single path."""
     return Exit(name=exits[-1].name, how=" ".join(e.how for e in exits))

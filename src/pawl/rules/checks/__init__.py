@@ -1,7 +1,7 @@
-"""One pure function per risk: facts in, findings with stable codes out.
+"""Preflight checks: pure functions that turn cluster facts into findings with stable codes.
 
-A new risk is one function in the module of its subject, with `@check(CODE="meaning")`, and one
-section in docs/findings.md.
+To add a check, write a function decorated with `@check(CODE="title")` in the module for its
+subject, and add a section to docs/findings.md.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ SUBJECTS = (
     notes,
     release_data,
 )
-"""The modules whose import has registered their checks."""
+"""The modules that register their checks on import."""
 
 CODES: dict[str, str] = {
     **REGISTRY.codes,
@@ -59,19 +59,19 @@ CODES: dict[str, str] = {
     "PAWL-P007": "the name of a replacement machine is taken",
     "PAWL-P008": "a run cannot be rolled back as requested",
     "PAWL-P009": "an etcd member cannot be restored",
-    "PAWL-K004": "a waiver covers nothing",
-    "PAWL-K005": "a waiver is over",
+    "PAWL-K004": "a waiver matches no finding",
+    "PAWL-K005": "a waiver has expired",
     "PAWL-K009": "a release data bundle is older than the data in use",
     "PAWL-K010": "the plan was made with other release data",
 }
-"""Every code with its meaning in a few words. The planner raises the P codes, and
-`pawl.model.accept` K004 and K005."""
+"""The title of every finding code. The planner reports the P codes, and `pawl.model.accept` reports
+K004 and K005."""
 
 
 def run(facts: Facts) -> tuple[Finding, ...]:
-    """Run all checks; return their findings, blockers first and without duplicates.
+    """Run all checks and return their findings, deduplicated and with blockers first.
 
-    Findings about pods that must move (PAWL-W103 and on, docs/workloads.md) are included.
+    The result includes the findings about workload moves (PAWL-W103 and above, docs/workloads.md).
     """
     found = {f for check in REGISTRY.checks for f in check(facts)}
     found.update(facts.moves.findings() if facts.moves else ())

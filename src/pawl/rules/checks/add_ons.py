@@ -1,4 +1,4 @@
-"""Add-ons of pawl.yaml: whether the plan can upgrade them, and take them back."""
+"""Checks that the add-ons in pawl.yaml can be upgraded and rolled back."""
 
 from __future__ import annotations
 
@@ -10,27 +10,27 @@ from pawl.rules.add_ons import behind, going_along
 from pawl.rules.checks.facts import Facts, check
 
 
-@check(N011="the release of an add-on is not known", N012="an add-on is not rolled out")
+@check(N011="an add-on's version is unknown", N012="an add-on is not rolled out")
 def upgradable(facts: Facts) -> Iterator[Finding]:
-    """Find add-ons whose old release cannot be told, or whose pods are not all well."""
-    for own in going_along(facts.target, facts.config):
-        found, subject = facts.state.add_on(own.workload), f"add-on {own.workload}"
-        if found is None:
+    """Report add-ons whose current version is unknown or whose rollout is incomplete."""
+    for add_on in going_along(facts.target, facts.config):
+        installed, subject = facts.state.add_on(add_on.workload), f"add-on {add_on.workload}"
+        if installed is None:
             if facts.state.complete:
-                remedy = "Correct its `workload` in pawl.yaml, or take it out of `add_ons`."
+                remedy = "Correct its `workload` in pawl.yaml, or remove it from `add_ons`."
                 yield finding("N011", subject, "is not in the cluster.", remedy)
-        elif not release_of(found):
+        elif not release_of(installed):
             yield finding(
                 "N011",
                 subject,
-                "has an image whose tag is no version, so there would be no way back.",
-                "Name the image by the tag of the release that runs; a digest may stand behind it.",
+                "has an image tag that is not a version, so pawl could not roll it back.",
+                "Use the running version as the image tag. A digest may follow the tag.",
             )
-        elif found.rolling:
+        elif installed.rolling:
             yield finding(
                 "N012",
                 subject,
-                f"is not rolled out ({found.rolling.partition(': ')[2]}).",
-                "Wait for it, or fix its pods: else nobody could tell whether the new ones work.",
-                warn=not behind(own, facts.state),
+                f"is not rolled out ({installed.rolling.partition(': ')[2]}).",
+                "Wait for the rollout or fix its pods. Otherwise pawl cannot verify the upgrade.",
+                warn=not behind(add_on, facts.state),
             )

@@ -1,4 +1,4 @@
-"""API servers that end before those who connect to them know of it."""
+"""Checks that API servers shut down gracefully, so that clients see no errors."""
 
 from __future__ import annotations
 
@@ -11,20 +11,20 @@ from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.rules import graceful_stop
 from pawl.rules.checks.facts import Facts, check
 
-BY_PLAN = "Nothing to do: the plan sets it during the first restart"
+BY_PLAN = "No action is required: the plan sets it during the first restart"
 
 
-@check(C012="API servers stop without a delay that suffices")
+@check(C012="an API server's shutdown delay is missing or insufficient")
 def shutdown_delay(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane or len(facts.state.api_servers) < 2:
         return
     for a in facts.state.api_servers:
         server = facts.state.installed(a.host, "kube-apiserver")
-        if told := _why(server, facts.config.load_balancer):
+        if problem := _why(server, facts.config.load_balancer):
             yield finding(
                 "C012",
                 f"API server {a.host}",
-                *told,
+                *problem,
                 warn=True,
                 where=facts.flags_at(a.host, "kube-apiserver"),
             )
@@ -52,34 +52,36 @@ def readiness_check(facts: Facts) -> Iterator[Finding]:
 
 
 def _why(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, str] | None:
-    """Return what is wrong with how it stops, and the remedy. What nobody has set for a static pod,
-    the plan does (`planning.api_stops`)."""
-    said = flags.value_of(server.flags, graceful_stop.DELAY)
-    delay, killed = graceful_stop.delay(server), graceful_stop.killed(server)
-    needed, all_of_it = graceful_stop.needed(balancer), graceful_stop.complete(server, balancer)
+    """Return (message, remedy) for a problem with an API server's shutdown settings, or None.
+
+    For a static pod, the plan itself adds settings that are unset (`planning.api_stops`).
+    """
+    configured = flags.value_of(server.flags, graceful_stop.DELAY)
+    delay, grace_period = graceful_stop.delay(server), graceful_stop.killed(server)
+    needed, recommended = graceful_stop.needed(balancer), graceful_stop.complete(server, balancer)
     if not server.flags:
         return None
-    if not said:
+    if not configured:
         fits = server.grace is None or needed + graceful_stop.ENDING <= server.grace
         return (
-            "has no --shutdown-delay-duration, so it refuses connections as soon as it is told to "
-            "stop.",
-            f"{BY_PLAN}. To spare users that one too, set these before, with the server out of the "
-            f"load balancer: {all_of_it}."
+            "has no --shutdown-delay-duration, so it refuses connections as soon as it receives "
+            "SIGTERM.",
+            f"{BY_PLAN}. To make that restart graceful too, take the server out of the load "
+            f"balancer and set these beforehand: {recommended}."
             if server.pod and fits
-            else f"Set {all_of_it}.",
+            else f"Set {recommended}.",
         )
     if balancer and balancer.detects_shutdown and delay < needed:
         return (
-            f"ends {said} after it is told to stop, and the load balancer needs {needed} s to "
-            "notice: new connections are refused meanwhile.",
-            f"Set {all_of_it}, or correct load_balancer.detection_time.",
+            f"stops {configured} after SIGTERM, but the load balancer needs {needed} s to detect the "
+            "shutdown. New connections are refused in between.",
+            f"Set {recommended}, or correct load_balancer.detection_time.",
         )
-    if delay + graceful_stop.ENDING > killed:
+    if delay + graceful_stop.ENDING > grace_period:
         grace = graceful_stop.grace_for(delay)
         return (
-            f"is killed {killed:g} s after it is told to stop, and its shutdown delay alone lasts "
-            f"{said}: requests are cut off.",
+            f"is killed {grace_period:g} s after SIGTERM, but its shutdown delay alone is {configured}, so "
+            "in-flight requests are interrupted.",
             f"{BY_PLAN} (terminationGracePeriodSeconds: {grace})."
             if server.grace is None
             else f"Set terminationGracePeriodSeconds: {grace} in its manifest.",
