@@ -1,4 +1,4 @@
-"""How an upgrade goes on without a worker that has died: by a new plan, which does not know it."""
+"""Explains how to continue an upgrade without a dead worker, using a new plan."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from pawl.model.plan import Plan
 
 
 def without(plan: Plan, state: ClusterState) -> str:
-    """Return what to do where workers are dead and do not come back; "" if none is.
+    """Return instructions for continuing without dead workers, or "" if there are none.
 
-    One that still has a Ready node only refuses SSH.
+    A worker is dead if it is unreachable over SSH and its node is not Ready.
     """
     dead = {
         node.name: host.name
@@ -26,7 +26,7 @@ def without(plan: Plan, state: ClusterState) -> str:
         return ""
     names, nodes = ", ".join(dead.values()), shlex.join(dead)
     return (
-        f"To go on without {names}, which does not answer: `kubectl delete node {nodes}`, take "
-        f"{names} out of `hosts` in pawl.yaml, then `pawl abort` and `pawl plan "
+        f"To continue without the unreachable {names}: run `kubectl delete node {nodes}`, remove "
+        f"{names} from `hosts` in pawl.yaml, then run `pawl abort` and `pawl plan "
         f"{plan.target.options}`."
     )

@@ -1,15 +1,16 @@
-"""What to do now: `decide(plan, view, state, now, policy)` -> Start | Wait | Halt | Done.
+"""Decides a run's next action: `decide(plan, view, state, now, policy)`.
 
-Total and pure: for any plan, history and observation it answers, and its answer carries a sentence
-that a person can act on. The command line, the log and the tests show that very sentence.
+The function is pure and total. For any plan, history and cluster state it returns Start, Wait, Halt
+or Done, with a message that an operator can act on. The CLI, the log and the tests all use that
+message.
 
-A step counts as done when everything before it is, and the cluster says that its end state stands
-(`action.reached`). Only what the cluster cannot tell (a backup, a soak, an approval passed) is
-taken from the journal, and so is a passing state, such as "the leader is elsewhere", once reached.
+A step is done when all of its dependencies are done and the cluster is in the step's end state
+(`action.reached`). The journal is used only for results that the cluster cannot show, such as a
+backup, a soak or an approval, and for transient states, such as a completed leadership transfer.
 
-Before a start the hard invariants are asserted again, on the live state with the step's worst
-moment and its end projected onto it. Trouble that may pass by itself is a Wait; trouble that needs
-a person, and anything that fits no known state, is a Halt.
+Before a step starts, the safety invariants are checked again, with the step's most disruptive
+moment and its end state projected onto the live state. A problem that may resolve itself results in
+Wait. A problem that needs an operator, or an unexpected state, results in Halt.
 """
 
 from __future__ import annotations
@@ -37,31 +38,34 @@ from pawl.rules import approvals, drift, gate_condition, hours, interrupted, inv
 from pawl.rules.run_view import WAITING, RunView
 
 LONG = 600.0
-"""Seconds after which a point of no return that nobody has gone beyond is passed again."""
+"""Seconds after which a resumed run repeats a point of no return, if no later step has started."""
 POLL = 1.0
-"""Seconds after which a wait for the cluster is looked at again."""
+"""Seconds between polls while a run waits for the cluster."""
 
 
 class Start(Struct, frozen=True, kw_only=True, tag="start"):
-    """Begin this step (or begin it again, after an interruption)."""
+    """The decision to start a step, or to restart it after an interruption."""
 
     step: Step
     why: str
 
 
 class Wait(Struct, frozen=True, kw_only=True, tag="wait"):
-    """Nothing to start now. `until` is when to look again at the latest; None when only a
-    person or a running step can end the wait."""
+    """The decision to wait, because no step can start yet.
+
+    `until` is the latest Unix time for the next poll, or None if only an operator or a running step
+    can end the wait.
+    """
 
     why: str
     until: float | None = None
     step: str = ""
     trouble: bool = False
-    """Whether it is the cluster that is not well enough."""
+    """Whether the run is waiting because the cluster is unhealthy."""
 
 
 class Halt(Struct, frozen=True, kw_only=True, tag="halt"):
-    """Stop at this safe point. `outcome` is what the journal records."""
+    """The decision to stop the run at a safe point. `outcome` is recorded in the journal."""
 
     why: str
     outcome: str = "paused"
@@ -75,19 +79,20 @@ Decision = Start | Wait | Halt | Done
 
 
 def finished(plan: Plan, view: RunView, state: ClusterState) -> frozenset[str]:
-    """Return the ids of all steps that are done: their result holds, and so do all before them.
+    """Return the IDs of the steps whose result is in effect and whose dependencies are all done.
 
-    A result that holds before its turn (an election moved the leadership, somebody upgraded a
-    member by hand) does not count yet; otherwise the steps after it would begin too early.
+    A result that appears early, such as a leader election or a manual member upgrade, does not
+    count until the step's dependencies are done. Otherwise the following steps would start too
+    early.
     """
     done: set[str] = set()
-    again = _passed_long_ago(plan, view, state.taken_at)
-    changed: dict[str, int] = {}  # step -> when something lasting was last done, up to it
-    for step in plan.steps:  # `after` names only earlier ones
-        before = max((changed.get(earlier, 0) for earlier in step.after), default=0)
+    expired = _passed_long_ago(plan, view, state.taken_at)
+    last_change: dict[str, int] = {}  # Step ID -> latest lasting change up to that step.
+    for step in plan.steps:  # `after` refers only to earlier steps.
+        before = max((last_change.get(earlier, 0) for earlier in step.after), default=0)
         lasts = step.action.LASTS
-        changed[step.id] = max(before, view.step(step.id).number) if lasts else before
-        if step.id in again or not done.issuperset(step.after):
+        last_change[step.id] = max(before, view.step(step.id).number) if lasts else before
+        if step.id in expired or not done.issuperset(step.after):
             continue
         if _stands(step, view, state, before):
             done.add(step.id)
@@ -95,105 +100,113 @@ def finished(plan: Plan, view: RunView, state: ClusterState) -> frozenset[str]:
 
 
 def _passed_long_ago(plan: Plan, view: RunView, now: float) -> set[str]:
-    """Return the points of no return that must be passed again because their snapshot is old.
+    """Return the points of no return that must be repeated because their snapshot is too old.
 
-    That is so if an earlier process passed them and nothing after them has begun.
+    This applies if an earlier runner process passed the point and no later step has started.
     """
     passed = set()
     for step in plan.steps:
         if not isinstance(step.action, PointOfNoReturn):
             continue
-        seen = view.step(step.id)
-        earlier = seen.done and seen.number <= view.resumed
-        # One as late as the start of this process was later by a clock that was ahead.
+        history = view.step(step.id)
+        earlier = history.done and history.number <= view.resumed
+        # A timestamp at or after this process's start came from a clock that was ahead.
         latest = min(now, view.resumed_at or 0.0)
-        fresh = seen.ended_at is not None and now - LONG <= seen.ended_at < latest
+        fresh = history.ended_at is not None and now - LONG <= history.ended_at < latest
         if earlier and not fresh:
             passed.add(step.id)
     if not passed:
         return passed
-    begun = (s.after for s in plan.steps if view.step(s.id).attempts or view.step(s.id).done)
-    return passed.difference(*begun)
+    started = (s.after for s in plan.steps if view.step(s.id).attempts or view.step(s.id).done)
+    return passed.difference(*started)
 
 
 def _stands(step: Step, view: RunView, state: ClusterState, changed: int) -> bool:
-    """Return whether the step's result holds, by the cluster or else by the journal.
+    """Return whether a step's result is in effect, according to the cluster or else the journal.
 
-    A gate that was passed before the last change that it guards has to be passed again.
+    A soak or approval step must be repeated if it completed before the last change that it guards.
     """
-    action, seen = step.action, view.step(step.id)
+    action, history = step.action, view.step(step.id)
     if action.node in view.quarantined:
         return True
     if isinstance(action, Gate):
-        over = action.guards is not None and gate_condition.over(action.guards, state)
-        return over or (seen.done and seen.number > changed)
-    answer = action.reached(state)
-    if not seen.done:
-        asks = isinstance(action, ConvergeEtcd)  # its question is not answered yet
-        return answer is True and not asks and not seen.running
+        obsolete = action.guards is not None and gate_condition.over(action.guards, state)
+        return obsolete or (history.done and history.number > changed)
+    reached = action.reached(state)
+    if not history.done:
+        must_run = isinstance(action, ConvergeEtcd)  # Its check has not run yet.
+        return reached is True and not must_run and not history.running
     if isinstance(action, ConvergeEtcd):
-        return answer is not False
+        return reached is not False
     return not action.LASTS or drift.still_there(action, state)
 
 
 def decide(
     plan: Plan, view: RunView, state: ClusterState, now: float, policy: PolicyConfig
 ) -> Decision:
-    """Return what to do next, with the reason."""
+    """Return the run's next action, with the reason for it.
+
+    Args:
+        plan: The plan that is running.
+        view: The run's state, from the journal.
+        state: The latest observation of the cluster.
+        now: The current Unix time.
+        policy: The policy from pawl.yaml.
+    """
     if view.aborted:
         return Halt(why=f"Aborted by {view.aborted_by}: {view.aborted}", outcome="aborted")
     done = finished(plan, view, state)
-    left = [s for s in plan.steps if s.id not in done]
-    if not left:
+    pending = [s for s in plan.steps if s.id not in done]
+    if not pending:
         return Done(why=f"All {len(plan.steps)} steps are done.{_left_behind(view)}")
     if unapproved := approvals.of_plan(plan, view, policy):
         return Wait(why=unapproved)
     if view.paused:
         return Halt(why=f"Paused by {view.paused_by}: {view.paused}")
-    strayed = drift.strayed(plan, left, state)
-    if strayed:
-        return Halt(why=strayed)
+    drifted = drift.strayed(plan, pending, state)
+    if drifted:
+        return Halt(why=drifted)
     startable = [
         s
-        for s in left
+        for s in pending
         if not view.step(s.id).running and (done.issuperset(s.after) or _half_done(s, view, state))
     ]
-    running = [s for s in left if view.step(s.id).running]
+    running = [s for s in pending if view.step(s.id).running]
     if not startable:
         if running:
             return Wait(why=f"{running[0].id} is running.", step=running[0].id)
         return Halt(
-            why=f"No step can start: {left[0].id} waits for a step that is not in the plan."
+            why=f"No step can start: {pending[0].id} depends on a step that is not in the plan."
         )
     projected = state
     for step in running:
         projected = step.action.during(projected)
 
     def answer(step: Step) -> Start | Wait | Halt:
-        if not _half_done(step, view, state):  # else it is finished whatever the hour
-            held = hours.step_held(plan, step, left, view, now, policy.schedule)
+        if not _half_done(step, view, state):  # A half-done step ignores maintenance windows.
+            held = hours.step_held(plan, step, pending, view, now, policy.schedule)
             if held:
                 return Halt(why=held.why, outcome=WAITING)
         return _may_start(plan, step, view, state, projected, now, policy, running)
 
-    answers = [answer(s) for s in startable]
-    starts = [a for a in answers if isinstance(a, Start)]
+    decisions = [answer(s) for s in startable]
+    starts = [a for a in decisions if isinstance(a, Start)]
     if starts:
         return starts[0]
-    halts = [a for a in answers if isinstance(a, Halt)]
+    halts = [a for a in decisions if isinstance(a, Halt)]
     if halts and not running:
         return halts[0]
-    waits = [a for a in answers if isinstance(a, Wait)]
+    waits = [a for a in decisions if isinstance(a, Wait)]
     if waits:
         return waits[0]
-    return Wait(why=f"{halts[0].why} First {running[0].id} ends.", step=running[0].id)
+    return Wait(why=f"{halts[0].why} Waiting for {running[0].id} to finish.", step=running[0].id)
 
 
 def _half_done(step: Step, view: RunView, state: ClusterState) -> bool:
-    """Return whether the step was begun in its turn and left its machine out of service.
+    """Return whether the step was started and left its host out of service.
 
-    Such a step is finished first, even if somebody has undone an earlier one: nothing else may be
-    taken down meanwhile.
+    Such a step is completed first, even if an earlier step has been reverted since, because nothing
+    else may be taken down in the meantime.
     """
     if not view.step(step.id).attempts:
         return False
@@ -203,8 +216,9 @@ def _half_done(step: Step, view: RunView, state: ClusterState) -> bool:
 def _left_behind(view: RunView) -> str:
     if not view.quarantined:
         return ""
-    told = " ".join(f"{node}: {why}" for node, why in sorted(view.quarantined.items()))
-    return f" {counted(len(view.quarantined), 'node', 'stay')} behind, closed and old. {told}"
+    reasons = " ".join(f"{node}: {why}" for node, why in sorted(view.quarantined.items()))
+    nodes = counted(len(view.quarantined), "node", "remain")
+    return f" {nodes} cordoned at the old version. {reasons}"
 
 
 def _may_start(
@@ -217,19 +231,19 @@ def _may_start(
     policy: PolicyConfig,
     running: list[Step],
 ) -> Start | Wait | Halt:
-    seen = view.step(step.id)
-    if seen.failures >= policy.attempts:
+    history = view.step(step.id)
+    if history.failures >= policy.attempts:
         return Halt(
-            why=f"{step.id} failed {counted(seen.failures, 'time')}, the last time because: "
-            f"{seen.last_failure} Fix that, then: pawl resume.",
+            why=f"{step.id} failed {counted(history.failures, 'time')}. Last error: "
+            f"{history.last_failure} Fix the cause, then run: pawl resume.",
             outcome="failed",
         )
-    # A failure of later than now was written before the clock was set back: it is long over.
-    since = now - (seen.failed_at or 0.0)
-    if seen.failures and 0 <= since < policy.retry_delay:
+    # A failure time in the future predates a clock correction, so the delay has already passed.
+    since = now - (history.failed_at or 0.0)
+    if history.failures and 0 <= since < policy.retry_delay:
         return Wait(
-            why=f"{step.id} failed ({seen.last_failure}) and is tried again, "
-            f"{seen.failures + 1} of {policy.attempts}.",
+            why=f"{step.id} failed ({history.last_failure}) and will be retried, attempt "
+            f"{history.failures + 1} of {policy.attempts}.",
             until=now - since + policy.retry_delay,
             step=step.id,
         )
@@ -238,24 +252,25 @@ def _may_start(
     held = _held_by_gates(plan, step, view, now, policy)
     if held:
         return held
-    trouble = _trouble(step.action, plan.target, state, projected, running)
+    problem = _trouble(step.action, plan.target, state, projected, running)
     if state.replaced_by and not _half_done(step, view, state):
-        trouble = f"machines are being replaced by {state.replaced_by}."
-    if trouble:
-        return _patiently(trouble, step, view, now, policy)
-    if step.id in view.interrupted or seen.failures:
-        return Start(step=step, why=f"It was begun before and is not finished. {step.why}".strip())
+        problem = f"machines are being replaced by {state.replaced_by}."
+    if problem:
+        return _patiently(problem, step, view, now, policy)
+    if step.id in view.interrupted or history.failures:
+        return Start(step=step, why=f"Resuming this unfinished step. {step.why}".strip())
     return Start(step=step, why=step.why)
 
 
 def _held_by_gates(
     plan: Plan, step: Step, view: RunView, now: float, policy: PolicyConfig
 ) -> Wait | Halt | None:
-    """Return why the next batch of nodes must wait for the gates, or None.
+    """Return a Wait or Halt if metric checks hold back the next batch of nodes, otherwise None.
 
-    A failed gate has paused the run already. If the gates cannot tell within
-    `policy.gates.soak_extension`, the run halts and a person decides. What came first is told by
-    numbers, and patience begins anew with each process: another machine's clock may be off.
+    A failed check has already paused the run. If the checks are still inconclusive after
+    `policy.gates.soak_extension`, the run halts so that an operator can decide. Events are ordered
+    by sequence number, and the timeout restarts with each runner process, because another runner's
+    clock may be wrong.
     """
     gates = view.gates
     if gates is None or not gates.blocking or not isinstance(step.action, AddNode | SwapNode):
@@ -270,18 +285,19 @@ def _held_by_gates(
         return None
     if gates.ends < last.number:
         return Wait(
-            why=f"{step.id} waits for the gates to be judged after the last nodes.",
+            why=f"{step.id} is waiting for the metric checks of the previous batch of nodes.",
             until=now + POLL,
             step=step.id,
         )
     since = max(last.ended_at or 0.0, view.resumed_at or 0.0)
     if now - since >= policy.gates.soak_extension:
         return Halt(
-            why=f"{step.id} has waited for {now - since:.0f} s, and the gates cannot tell: "
-            f"{gates.why} Look with `pawl verify`; if all is well, go on with: pawl resume.",
+            why=f"{step.id} has waited for {now - since:.0f} s, and the metric checks are still "
+            f"inconclusive: {gates.why} Review them with `pawl verify`. To continue, run: "
+            "pawl resume.",
         )
     return Wait(
-        why=f"{step.id} waits, the gates cannot tell yet: {gates.why}",
+        why=f"{step.id} is waiting for conclusive metric checks: {gates.why}",
         until=now + POLL,
         step=step.id,
     )
@@ -290,16 +306,16 @@ def _held_by_gates(
 def _patiently(
     trouble: str, step: Step, view: RunView, now: float, policy: PolicyConfig
 ) -> Wait | Halt:
-    """Return a Wait for trouble that may pass, and a Halt after `policy.recovery_timeout`
-    seconds."""
+    """Return a Wait for a cluster problem, or a Halt after `policy.recovery_timeout` seconds."""
     since = view.waiting_since
     if since is not None and now - since >= policy.recovery_timeout:
         return Halt(
-            why=f"{step.id} has waited for {now - since:.0f} s: {trouble} Fix that, then: "
+            why=f"{step.id} has waited for {now - since:.0f} s: {trouble} Fix the cause, then run: "
             "pawl resume.",
             outcome="failed",
         )
-    return Wait(why=f"{step.id} waits: {trouble}", until=now + POLL, step=step.id, trouble=True)
+    why = f"{step.id} is waiting: {trouble}"
+    return Wait(why=why, until=now + POLL, step=step.id, trouble=True)
 
 
 def _trouble(
@@ -309,7 +325,7 @@ def _trouble(
     projected: ClusterState,
     running: list[Step],
 ) -> str:
-    """Return why the action must not begin in this state; "" if it may."""
+    """Return the reason why the action cannot start safely now, or "" if it can."""
     unread = [
         u
         for u in drift.unread_elsewhere((action, *(s.action for s in running)), state)
@@ -324,9 +340,9 @@ def _trouble(
         if why:
             return why
     if isinstance(action, BackupEtcd | MoveEtcdLeader | EnableEtcdDowngrade):
-        sick = [m.name for m in state.voters if not m.healthy]
-        if sick and not isinstance(action, BackupEtcd):
-            return f"etcd member {', '.join(sick)} is not healthy."
+        unhealthy = [m.name for m in state.voters if not m.healthy]
+        if unhealthy and not isinstance(action, BackupEtcd):
+            return f"etcd member {', '.join(unhealthy)} is not healthy."
         if not quorum.kept(state):
             return "etcd has no quorum."
         if alarm := quorum.alarmed(state):
@@ -343,14 +359,14 @@ def _trouble(
 
 
 def _out(state: ClusterState) -> dict[str, str]:
-    """Return the control-plane machines with something out of service, and what it is."""
+    """Return a description of the outage on each control plane or etcd host that has one."""
     out: dict[str, str] = {}
     for member in state.voters:
         if not member.healthy:
             out[member.host] = f"etcd member {member.name} is not healthy"
     for server in state.api_servers:
         if not state.serves(server.host):
-            out[server.host] = f"API server {server.host} does not serve"
+            out[server.host] = f"API server {server.host} is not serving"
     for controller in state.controllers:
         if not controller.healthy:
             out.setdefault(
@@ -360,22 +376,23 @@ def _out(state: ClusterState) -> dict[str, str]:
 
 
 def _elsewhere(action: Action, state: ClusterState) -> str:
-    """Return why no further control-plane machine may be taken out; "" if one may.
+    """Return the reason why the action's control plane host cannot be taken down, or "".
 
-    Only one may be out of service at a time, be it for etcd, an API server or a controller. A
-    machine that this very action left unfinished does not count, and is finished whatever else is
-    wrong.
+    Only one host may be out of service at a time, whether for etcd, an API server or a controller.
+    If the action's own host is already down, the action may always proceed and complete its work.
     """
     out = _out(state)
     if not out or action.place in out:
         return ""
-    return f"{next(iter(out.values()))}; {action.place} must not be taken out as well."
+    return f"{next(iter(out.values()))}, so {action.place} cannot be taken out of service."
 
 
 def _node_trouble(node: str, state: ClusterState, running: list[Step]) -> str:
-    """Return which node is not Ready, so that no other may go; "" if all are Ready."""
+    """Return a message if other nodes are not Ready, so that `node` must stay in service, or ""."""
     busy = {node, *(s.action.node for s in running)}
-    sick = [n.name for n in state.nodes if not n.ready and n.name not in busy]
-    if sick:
-        return f"node {', '.join(sick)} is not Ready; {node} must not go as well."
+    not_ready = [n.name for n in state.nodes if not n.ready and n.name not in busy]
+    if not_ready:
+        return (
+            f"node {', '.join(not_ready)} is not Ready, so {node} cannot be taken out of service."
+        )
     return ""

@@ -1,4 +1,4 @@
-"""Choose the etcd version of a plan that names none, where kubeadm manages etcd.
+"""Chooses the default etcd target for clusters in which kubeadm manages etcd.
 
 `kubeadm upgrade apply` upgrades a stacked etcd along with the control plane, and never downgrades
 it (kubeadm, `phases/upgrade/staticpods.go`). pawl follows the same rule.
@@ -19,11 +19,11 @@ from pawl.rules.kubeadm_manifests import KubeadmConfig
 
 MINIMUM = "kubeadm minimum external"
 DEFAULT = "kubeadm default"
-"""Names of rows in the `demands` knowledge table."""
+"""Row names in the `demands` table of the release data."""
 
 
 def required(knowledge: Knowledge, demand: str, minor: Minor) -> Version | None:
-    """Return the etcd version in the given row for a Kubernetes minor version, if there is one."""
+    """Return the etcd version that the release data row `demand` gives for a Kubernetes minor."""
     for row in knowledge.demands:
         if (row.on, row.demand, minor_of(row.minor)) == ("etcd", demand, minor):
             return Version.parse(row.value)
@@ -66,14 +66,14 @@ def with_default(
         return target
     pinned = bool(config and config.etcd_image_tag)
     minor = Minor.parse(target.kubernetes)
-    wanted = pinned_version(config) if pinned else required(knowledge, DEFAULT, minor)
-    if wanted is None or wanted <= min(running):
+    version = pinned_version(config) if pinned else required(knowledge, DEFAULT, minor)
+    if version is None or version <= min(running):
         return target
-    wanted = max(wanted, *running)
+    version = max(version, *running)
     if not pinned:
-        named = releases.get(str(wanted.minor_line))
-        wanted = max(Version.parse(named), *running) if named else _nearest_safe(wanted)
-    return replace(target, etcd=str(wanted), etcd_choice="kubeadm")
+        requested = releases.get(str(version.minor_line))
+        version = max(Version.parse(requested), *running) if requested else _nearest_safe(version)
+    return replace(target, etcd=str(version), etcd_choice="kubeadm")
 
 
 def _follows_kubeadm(target: Target, state: ClusterState) -> bool:

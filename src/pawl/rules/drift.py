@@ -1,8 +1,8 @@
-"""Has somebody changed the cluster while a plan was waiting or running?
+"""Detects changes made to the cluster outside pawl while a plan is waiting or running.
 
-A planned end state that somebody else has reached is fine: the step is simply done. A component at
-a version that the plan knows neither as its source nor as its target is not: the reasons for the
-order of the steps no longer hold, so the run halts and asks for a new plan.
+If an external change reaches a step's planned end state, the step simply counts as done. If a
+component runs a version that is neither the plan's source nor its target, the step order may no
+longer be safe, so the run halts and a new plan is required.
 """
 
 from __future__ import annotations
@@ -18,58 +18,58 @@ from pawl.model.version import Version
 
 
 def still_there(action: Action, state: ClusterState) -> bool:
-    """Return whether a finished step's version still runs, even if it is unhealthy right now.
+    """Return whether the version that a completed step installed is still in place.
 
-    Health is not drift: the next step waits for it. Steps that change no version always return
-    True.
+    An unhealthy component is not drift, because the next step waits for it to recover. The result
+    is always True for steps that change no version.
     """
     return not isinstance(action, Swap) or action.there(state) is not False
 
 
 def strayed(plan: Plan, left: Sequence[Step], state: ClusterState) -> str:
-    """Return a sentence on what somebody changed since the plan was made; "" if nothing."""
+    """Describe an external change that invalidates the pending steps, or return "" if none does."""
     ids = {m.host: m.member_id for m in state.members}
     rebuilt = {s.action.host for s in plan.steps if isinstance(s.action, ReplaceEtcdMachine)}
     for host, member_id in plan.source.members.items():
         if ids and host not in ids and host not in rebuilt:
             return (
-                f"etcd member {host} of the plan is gone from the member list: somebody changed "
-                "the membership. Look at it, then make a new plan."
+                f"etcd member {host} was removed from the member list after the plan was made. "
+                "Check the etcd membership, then make a new plan."
             )
         if host in ids and member_id and ids[host] != member_id and host not in rebuilt:
             return (
-                f"etcd member {host} has the id {ids[host]}, but had {member_id}: it was removed "
-                "and added meanwhile. Look at it, then make a new plan."
+                f"etcd member {host} has the ID {ids[host]} instead of {member_id}, so it was "
+                "removed and added again. Check the etcd membership, then make a new plan."
             )
-    told: set[tuple[str, str]] = set()
+    checked: set[tuple[str, str]] = set()
     for step in left:
-        swap = step.action
-        if not isinstance(swap, Swap) or (swap.component, swap.place) in told:
-            continue  # a later hop of the same component starts where the earlier one ends
-        if swap.there(state):
-            continue  # before its turn, or by a later hop
-        told.add((swap.component, swap.place))
-        source, version = swap.source, swap.runs(state)
+        action = step.action
+        if not isinstance(action, Swap) or (action.component, action.place) in checked:
+            continue  # Only a component's first pending hop has a current source.
+        if action.there(state):
+            continue  # Reached early, or by a later hop.
+        checked.add((action.component, action.place))
+        source, version = action.source, action.runs(state)
         if source and version is not None and Version.parse(version) != Version.parse(source):
             return (
-                f"{swap.component} on {swap.place} runs {version}, but the plan takes it from "
-                f"{source} to {swap.target}: somebody changed it. Make a new plan."
+                f"{action.component} on {action.place} runs {version}, but the plan moves it from "
+                f"{source} to {action.target}. It was changed outside pawl. Make a new plan."
             )
     return ""
 
 
 def unread_elsewhere(actions: Sequence[Action], state: ClusterState) -> tuple[Unread, ...]:
-    """Return the unread sources that these actions have not themselves stopped."""
-    mine = [action.place for action in actions if action.place]
-    return tuple(u for u in state.unread if not any(names(u, name) for name in mine))
+    """Return the unreadable sources, except those on the hosts that these actions are changing."""
+    hosts = [action.place for action in actions if action.place]
+    return tuple(u for u in state.unread if not any(names(u, name) for name in hosts))
 
 
 def names(unread: Unread, name: str) -> bool:
-    """Return whether the source belongs to the machine `name` ("host cp-1", not cp-10)."""
+    """Return whether an unreadable source belongs to host `name` (cp-1 does not match cp-10)."""
     return bool(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-])", unread.source))
 
 
 def because(component: str, host: str, state: ClusterState) -> str:
-    """Return why a silent component could not be read, as " (timed out)"; "" if unknown."""
-    told = (u.why for u in state.unread if u.source.startswith(component) and names(u, host))
-    return next((f" ({why.rstrip('.')})" for why in told), "")
+    """Return why a component could not be read, formatted as " (timed out)", or "" if unknown."""
+    errors = (u.why for u in state.unread if u.source.startswith(component) and names(u, host))
+    return next((f" ({why.rstrip('.')})" for why in errors), "")

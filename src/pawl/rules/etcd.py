@@ -1,4 +1,4 @@
-"""Apply etcd's upgrade rules: hops, patch floors, bad releases, dropped flags and downgrades.
+"""Applies etcd's upgrade rules: hops, minimum patches, known bugs, removed flags, downgrades.
 
 The rules themselves are release data (`pawl.compat.knowledge.etcd_rules`).
 """
@@ -29,11 +29,12 @@ def snapshot_tools(version: Version) -> tuple[str, ...]:
 
 @functools.cache
 def rules() -> etcd_rules.EtcdRules:
-    """Return the rules in the release data."""
+    """Return the etcd upgrade rules from the release data."""
     return etcd_rules.decode(bundle.table_json("etcd_rules"))
 
 
 def floor_for(into: Minor) -> Floor | None:
+    """Return the minimum version that members need before an upgrade to `into`, if any."""
     return next((f for f in rules().floors if f.into == into), None)
 
 
@@ -50,14 +51,14 @@ def dropped_flags(flags: tuple[str, ...], target: Version) -> tuple[tuple[str, D
             hit = name.startswith(row.name) if row.prefix else row.name in (name, flag)
             if hit and target.minor_line >= row.since:
                 found.append((flag, row))
-                break  # the release that dropped it knows the remedy
+                break  # The first matching rule has the remedy.
     return tuple(found)
 
 
 def remedy(flag: str, row: Dropped, target: Version) -> str:
-    """Return what to do about a flag that a binary of `target` refuses: "use --x=1"."""
-    (instead,) = etcd_flags.taken_by(str(target), (flag,))
-    return row.remedy if instead == flag else f"use {instead}"
+    """Return the remedy for a flag that etcd `target` rejects, such as "use --x=1"."""
+    (replacement,) = etcd_flags.taken_by(str(target), (flag,))
+    return row.remedy if replacement == flag else f"use {replacement}"
 
 
 def downgrade_rule(source: Minor, target: Minor) -> Downgrade | None:
@@ -70,37 +71,44 @@ def downgrade_rule(source: Minor, target: Minor) -> Downgrade | None:
 def hops(
     lowest: Version, target: Version, releases: Mapping[Minor, Version]
 ) -> tuple[tuple[Version, ...], tuple[str, ...]]:
-    """Return the releases from the oldest member to `target`, and why that is impossible.
+    """Return the releases to upgrade etcd through, from `lowest` to `target`.
 
-    The second value is empty if it is possible. Each hop crosses one minor; a patch release of the
-    running minor is added only if the next minor requires it. `releases` names the exact release
-    for each minor in between.
+    Each hop crosses one minor version. A patch release of the current minor is added only if the
+    next minor requires it.
+
+    Args:
+        lowest: The version of the oldest member.
+        target: The final version.
+        releases: The release to use for each intermediate minor.
+
+    Returns:
+        The releases in order, and error messages that are empty unless the upgrade is impossible.
     """
     path: list[Version] = []
-    here = lowest
-    while here.minor_line < target.minor_line:
-        into = here.minor_line + 1
+    current = lowest
+    while current.minor_line < target.minor_line:
+        into = current.minor_line + 1
         floor = floor_for(into)
-        if floor is not None and here < floor.at_least:
-            patch = releases.get(here.minor_line)
+        if floor is not None and current < floor.at_least:
+            patch = releases.get(current.minor_line)
             if patch is None or patch < floor.at_least:
                 return tuple(path), (
-                    f"etcd {into} needs every member at {floor.at_least} or newer "
-                    f"({floor.why}), and no such release of {here.minor_line} is known. "
+                    f"etcd {into} requires every member to run {floor.at_least} or newer "
+                    f"({floor.why}), and no such release of {current.minor_line} is known. "
                     f"Upgrade to it first with --etcd {floor.at_least}.",
                 )
             path.append(patch)
         if into == target.minor_line:
-            nxt: Version | None = target
+            release: Version | None = target
         else:
-            nxt = releases.get(into)
-        if nxt is None:
+            release = releases.get(into)
+        if release is None:
             return tuple(path), (
-                f"no release of etcd {into} is known to pass through. Name one with --release "
+                f"No intermediate release of etcd {into} is known. Choose one with --release "
                 f"{into}={into}.Z.",
             )
-        path.append(nxt)
-        here = nxt
-    if here < target:
+        path.append(release)
+        current = release
+    if current < target:
         path.append(target)
     return tuple(path), ()

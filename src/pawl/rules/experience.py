@@ -1,9 +1,9 @@
-"""What earlier runs of a cluster teach about the time that each kind of step takes there.
+"""Learns how long each kind of step takes from a cluster's earlier runs.
 
-    predicted = (SHIPPED × pawl's own number + n × median of the last n) / (SHIPPED + n)
+    predicted = (SHIPPED × default duration + n × median of the last n) / (SHIPPED + n)
 
-The median, because one step that waited for a broken disk says nothing of the next; the last ones,
-because machines change; and pawl's own number beside them, because two steps prove little.
+The median ignores outliers, such as a step that waited for a broken disk. Only recent steps count,
+because hardware changes. The default is blended in, because a few samples are unreliable.
 """
 
 from __future__ import annotations
@@ -15,34 +15,37 @@ from pawl.model.events import AnyEvent, RunStarted, StepDone, StepStarted
 from pawl.model.plan import Plan
 
 LAST = 20
-"""Steps of a kind that count. A cluster of twenty nodes has as many in one run."""
+"""The number of recent durations kept per kind of step: one run's worth in a 20-node cluster."""
 SHIPPED = 2
-"""Steps as many as which pawl's own number counts."""
+"""The weight of the default duration, as a number of samples."""
 Experience = Mapping[str, tuple[float, ...]]
-"""Kind of step -> seconds that the last ones of it took, the latest first."""
+"""Recent durations in seconds for each kind of step, newest first."""
 
 
 def took(plan: Plan, events: Iterable[AnyEvent]) -> list[tuple[str, float]]:
-    """Return (kind, seconds) of each step that one process has begun and ended, from its last
-    attempt on, in the order of their ends. Soaks take what the plan says and teach nothing."""
+    """Return (kind, seconds) for the last attempt of each completed step, in completion order.
+
+    Only attempts that started and ended in the same runner process count. Soaks are skipped,
+    because their duration is fixed.
+    """
     kinds = {s.id: s.action.timed_as for s in plan.steps if s.action.fixed_seconds is None}
-    begun: dict[str, float] = {}
-    found: list[tuple[str, float]] = []
+    started: dict[str, float] = {}
+    durations: list[tuple[str, float]] = []
     for event in events:
         match event:
             case RunStarted():
-                begun.clear()  # what another process had begun lay there for as long as it was away
+                started.clear()  # An interrupted attempt would include the runner's downtime.
             case StepStarted():
-                begun[event.step] = event.at
-            case StepDone() if event.step in begun and event.step in kinds:
-                seconds = event.at - begun.pop(event.step)
-                if seconds >= 0:  # the clock was set back
-                    found.append((kinds[event.step], seconds))
-    return found
+                started[event.step] = event.at
+            case StepDone() if event.step in started and event.step in kinds:
+                seconds = event.at - started.pop(event.step)
+                if seconds >= 0:  # Negative if the clock was set back.
+                    durations.append((kinds[event.step], seconds))
+    return durations
 
 
 def of_runs(runs: Iterable[tuple[Plan, Iterable[AnyEvent]]]) -> Experience:
-    """Return what these runs, the latest first, have taken."""
+    """Return the step durations measured in these runs, which must be ordered newest first."""
     found: dict[str, tuple[float, ...]] = {}
     for plan, events in runs:
         for kind, seconds in reversed(took(plan, events)):
@@ -51,14 +54,16 @@ def of_runs(runs: Iterable[tuple[Plan, Iterable[AnyEvent]]]) -> Experience:
 
 
 def learned(shipped: float, times: Sequence[float]) -> float:
-    """Return the predicted seconds of a kind for which pawl's own number is `shipped`."""
+    """Return a predicted duration in seconds, blending the default with the measured `times`."""
     if not times:
         return shipped
-    own = len(times)
-    return (SHIPPED * shipped + own * median(times)) / (SHIPPED + own)
+    samples = len(times)
+    return (SHIPPED * shipped + samples * median(times)) / (SHIPPED + samples)
 
 
 def rounded(seconds: float) -> float:
-    """Return the seconds to two digits: what a prediction is worth, and what leaves a plan as it is
-    when one more run has taken about as long."""
+    """Round a predicted duration to two significant digits.
+
+    More digits would be false precision, and would change the plan after every similar run.
+    """
     return float(f"{seconds:.2g}")

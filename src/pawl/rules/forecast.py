@@ -1,4 +1,4 @@
-"""When a run begins and is done by prediction: the windows that `hours` keeps to, asked ahead."""
+"""Predicts when a run will start and finish, given its maintenance windows and freezes."""
 
 from __future__ import annotations
 
@@ -13,8 +13,14 @@ from pawl.rules.windows import FOREVER
 
 
 class Forecast(msgspec.Struct, frozen=True, kw_only=True):
-    """When a run begins, or goes on, and when it is done then (Unix time). `closes`: when a window
-    or a freeze stops it, and `again` when it then goes on; None if it is done before."""
+    """The predicted schedule of a run, in Unix time.
+
+    Attributes:
+        begins: When the run starts or resumes.
+        ends: When the run finishes.
+        closes: When the maintenance window closes or a freeze starts.
+        again: When the run resumes after `closes`, or None if it finishes before then.
+    """
 
     begins: float
     ends: float
@@ -23,8 +29,10 @@ class Forecast(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def forecast(plan: Plan, view: RunView, now: float, policy: PolicyConfig) -> Forecast | None:
-    """Return when a run is done that begins, or goes on, as soon as it may; None when no window
-    within a year is long enough. What needs an approval is taken to have it at once."""
+    """Predict the schedule of a run that starts or resumes as early as it may.
+
+    Approvals are assumed to be immediate. Return None if no window within a year is long enough.
+    """
     windows = policy.schedule
     held = hours.run_held(plan, view, now, windows)
     if held and held.until is None:
@@ -34,19 +42,19 @@ def forecast(plan: Plan, view: RunView, now: float, policy: PolicyConfig) -> For
     times = schedule(plan.steps, view.done, spent)
     ends = begins + max((end for _, end in times.values()), default=0.0)
     closes = FOREVER if hours.free(plan, view, windows) else hours.closes(windows, begins)
-    if ends <= closes or not hours.begun(plan, view):  # one begins only where all of it fits
+    if ends <= closes or not hours.begun(plan, view):  # A new run starts only if it fits.
         return Forecast(begins=begins, ends=ends, closes=closes)
-    waits, again = 0.0, None
-    left = [s for s in plan.steps if s.id in times]
-    for number, step in enumerate(left):
-        starts = begins + times[step.id][0] + waits
+    delay, resumes = 0.0, None
+    pending = [s for s in plan.steps if s.id in times]
+    for number, step in enumerate(pending):
+        starts = begins + times[step.id][0] + delay
         if step.id in spent:
             continue
-        if held := hours.step_held(plan, step, left[number:], view, starts, windows):
+        if held := hours.step_held(plan, step, pending[number:], view, starts, windows):
             if held.until is None:
                 return None
-            waits += held.until - starts
-            again = again or held.until
-    if again is None:  # what outlasts the window only watches
+            delay += held.until - starts
+            resumes = resumes or held.until
+    if resumes is None:  # Only monitoring steps outlast the window.
         return Forecast(begins=begins, ends=ends)
-    return Forecast(begins=begins, ends=ends + waits, closes=closes, again=again)
+    return Forecast(begins=begins, ends=ends + delay, closes=closes, again=resumes)

@@ -1,8 +1,8 @@
-"""The condition that a gate guards, such as "all members but etcd-1 run 3.6.14".
+"""Evaluates the condition of a soak or approval step, such as "only etcd-1 is still old".
 
-The planner writes it into the plan, where whoever approves can read it; the gate asserts it when it
-begins and when it ends. Once something that it held back has gone on, there is nothing left to
-guard, and the gate is over: a run that knows nothing of an earlier one does not soak again.
+The planner writes the condition into the plan, where the approver can read it. The step asserts it
+at its start and at its end. Once a component that the step held back has been upgraded, the step is
+obsolete, so a run that has lost its journal does not repeat the soak.
 """
 
 from __future__ import annotations
@@ -18,19 +18,19 @@ def sentence(guarded: Guarded) -> str:
     release, held = f"{guarded.component} {guarded.version}", ", ".join(guarded.held_back)
     if not guarded.new:
         return f"{release} does not run on {held} yet"
-    does = f"emulates {guarded.acting_as}" if guarded.acting_as else "runs"
-    said = f"{release} {does} on {', '.join(guarded.new)}"
-    return f"{said} and not yet on {held}" if held else said
+    verb = f"emulates {guarded.acting_as}" if guarded.acting_as else "runs"
+    text = f"{release} {verb} on {', '.join(guarded.new)}"
+    return f"{text} and not yet on {held}" if held else text
 
 
 def silent(guarded: Guarded, state: ClusterState) -> str:
-    """Return a sentence on the hosts that do not report their version; "" if all do."""
-    mute = [h for h, version in _new(guarded, state) if version is None]
-    return f"{guarded.component} on {', '.join(mute)} does not tell its version." if mute else ""
+    """Return a message that names the hosts that report no version, or "" if all report one."""
+    hosts = ", ".join(h for h, version in _new(guarded, state) if version is None)
+    return f"{guarded.component} on {hosts} does not report its version." if hosts else ""
 
 
 def unmet(guarded: Guarded, state: ClusterState) -> str:
-    """Return a sentence on a host that runs an older version than required; "" if none does."""
+    """Return a message if a host runs an older version than the condition requires, or ""."""
     for host, version in _new(guarded, state):
         if arrived(version, "", guarded.version) is False:
             return f"{guarded.component} on {host} runs {version}, not {guarded.version}."
@@ -38,11 +38,11 @@ def unmet(guarded: Guarded, state: ClusterState) -> str:
 
 
 def over(guarded: Guarded, state: ClusterState) -> bool:
-    """Return whether something that the gate held back has been upgraded since."""
+    """Return whether a component that the soak or approval held back has since been upgraded."""
     if guarded.acting_as:
         old = Minor.parse(guarded.acting_as)
-        acts = [effective(a, state) for a in state.api_servers if a.host in guarded.new]
-        return any(minor is not None and minor > old for minor in acts)
+        served = [effective(a, state) for a in state.api_servers if a.host in guarded.new]
+        return any(minor is not None and minor > old for minor in served)
     held = _versions(guarded.component, state)
     return any(arrived(held.get(h), "", guarded.version) for h in guarded.held_back)
 

@@ -1,9 +1,10 @@
-"""Whether an API server serves for long enough after it was told to stop, and what it lacks for it.
+"""Computes the settings that an API server needs in order to shut down without errors.
 
-It says at once that it is not ready, serves on for `--shutdown-delay-duration`, then ends watches
-and connections. A load balancer that only asks /readyz sends it connections until its checks have
-failed: the delay must last as long. The kubelet kills a static pod `terminationGracePeriodSeconds`
-after it has told it to stop: that must last longer than all of it.
+On SIGTERM, an API server immediately reports that it is not ready, keeps serving for
+`--shutdown-delay-duration`, and then closes watches and connections. A load balancer that only
+polls /readyz sends it connections until its health checks fail, so the delay must be at least that
+long. The kubelet kills a static pod `terminationGracePeriodSeconds` after SIGTERM, so the grace
+period must cover the whole shutdown.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ from pawl.model.version_table import WATCH_TERMINATION_SINCE
 DELAY = "--shutdown-delay-duration"
 WATCHES = "--shutdown-watch-termination-grace-period"
 DRAINED = 5
-"""Seconds of delay behind a balancer that pawl drains before, and where there is none."""
+"""The shutdown delay if pawl drains the load balancer itself, or if there is no load balancer."""
 BY_KUBELET = 30
 """The default of terminationGracePeriodSeconds."""
 ENDING = 5
-"""Seconds from the end of the delay until an API server has ended (docs/findings.md, C012)."""
+"""Seconds that an API server needs to exit after its shutdown delay (docs/findings.md, C012)."""
 
 
 def needed(balancer: LoadBalancerConfig | None) -> int:
-    """Return the seconds for which an API server must serve on."""
+    """Return the shutdown delay in seconds that an API server needs behind this load balancer."""
     if balancer is None or not balancer.detects_shutdown:
         return DRAINED
     return ceil(balancer.detection_time)
@@ -40,7 +41,7 @@ def needed(balancer: LoadBalancerConfig | None) -> int:
 def missed_shutdown_impact(balancer: LoadBalancerConfig) -> str:
     """Return the user impact of a restart behind a load balancer that does not check /readyz."""
     if balancer.health_check == "none":
-        return "new connections to it may be refused until it is back"
+        return "new connections to it may be refused until it has restarted"
     return (
         f"new connections to it may be refused for up to {balancer.detection_time:g} s after it "
         "exits, and it may get requests before it is ready again"
@@ -48,25 +49,29 @@ def missed_shutdown_impact(balancer: LoadBalancerConfig) -> str:
 
 
 def delay(server: Installed) -> float:
-    """Return for how many seconds it means to serve on."""
+    """Return the API server's configured shutdown delay in seconds."""
     return go_seconds(flags.value_of(server.flags, DELAY) or "")
 
 
 def killed(server: Installed) -> float:
-    """Return after how many seconds the kubelet kills a static pod; infinity for a unit, whose time
-    (TimeoutStopSec, 90 s if nothing is said) pawl does not read."""
-    usual = float(BY_KUBELET) if server.pod else float("inf")
-    return usual if server.grace is None else server.grace
+    """Return the seconds from SIGTERM until the kubelet kills the API server's static pod.
+
+    Return infinity for a systemd unit, because pawl does not read TimeoutStopSec (90 s by default).
+    """
+    default = float(BY_KUBELET) if server.pod else float("inf")
+    return default if server.grace is None else server.grace
 
 
 def serves_on(server: Installed) -> float:
-    """Return for how many seconds it serves once it is told to stop."""
+    """Return how many seconds the API server actually keeps serving after SIGTERM."""
     return min(delay(server), killed(server))
 
 
 def grace_for(seconds: float) -> int:
-    """Return the terminationGracePeriodSeconds for such a delay: 0 where the default suffices. All
-    that comes after the delay then has as long as it has without one."""
+    """Return the terminationGracePeriodSeconds for a shutdown delay, or 0 if the default suffices.
+
+    The result leaves the full default grace period for the shutdown that follows the delay.
+    """
     return ceil(seconds) + BY_KUBELET if seconds + ENDING > BY_KUBELET else 0
 
 
@@ -82,26 +87,29 @@ def complete(server: Installed, balancer: LoadBalancerConfig | None) -> Graceful
 def lacking(
     server: Installed, balancer: LoadBalancerConfig | None, oldest: Minor
 ) -> GracefulStop | None:
-    """Return what the manifest of a static pod lacks, None where that is nothing. What a person has
-    set stays, and limits the rest. `oldest` is the release that may read it."""
+    """Return the shutdown settings that an API server's static pod manifest lacks, or None.
+
+    Existing settings are kept and limit the added ones. `oldest` is the oldest minor version that
+    must be able to start with the manifest.
+    """
     if not server.pod or not server.flags:
         return None
     seconds = needed(balancer)
     if server.grace is not None:
         seconds = min(seconds, int(server.grace) - ENDING)
-    wanted = {DELAY: seconds, WATCHES: 2 if oldest >= WATCH_TERMINATION_SINCE else 0}
+    values = {DELAY: seconds, WATCHES: 2 if oldest >= WATCH_TERMINATION_SINCE else 0}
     added = tuple(
         f"{name}={value}s"
-        for name, value in wanted.items()
+        for name, value in values.items()
         if value > 0 and flags.value_of(server.flags, name) is None
     )
-    lasts = seconds if flags.value_of(server.flags, DELAY) is None else delay(server)
-    grace = grace_for(lasts) if server.grace is None else 0
+    delay_after = seconds if flags.value_of(server.flags, DELAY) is None else delay(server)
+    grace = grace_for(delay_after) if server.grace is None else 0
     return GracefulStop(flags=added, grace=grace) if added or grace else None
 
 
 def by_plan(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, ...]:
-    """Return the flags that a plan writes, in these very words, wherever a manifest has none."""
+    """Return the exact shutdown flags that a plan adds to a manifest that has none."""
     others = flags.without_flag(flags.without_flag(server.flags, DELAY), WATCHES)
-    more = lacking(replace(server, flags=others), balancer, WATCH_TERMINATION_SINCE)
-    return more.flags if more else ()
+    settings = lacking(replace(server, flags=others), balancer, WATCH_TERMINATION_SINCE)
+    return settings.flags if settings else ()

@@ -1,12 +1,12 @@
-"""Telling a step that pawl left unfinished from a fault.
+"""Distinguishes the effects of an interrupted pawl step from real failures.
 
-After a crash something may be down that pawl itself has stopped: a member between the switch of its
-binary and its start, an API server that was drained, a new machine that is still booting. A plan
-made then must finish that first instead of refusing because of it. A fault looks alike, so each
-predicate asks for evidence: the host has on record that a pawl process stopped the unit; or it is
-inactive, not failed, in the middle of an upgrade (another version lies beside it, or the provider
-records that pawl created the machine to replace one that still exists). Without such evidence it is
-a fault, and the plan is refused.
+After a crash, a component may be down because pawl stopped it: an etcd member between its binary
+switch and its restart, a drained API server, or a new machine that is still booting. A new plan
+must complete that work first instead of being refused. A real failure looks similar, so each
+predicate requires evidence. Either the host has a record that pawl stopped the unit, or the unit is
+inactive (not failed) in the middle of an upgrade: another version is staged, or the provider shows
+that pawl created the machine to replace one that still exists. Without such evidence, the outage
+counts as a failure and the plan is refused.
 """
 
 from __future__ import annotations
@@ -27,11 +27,12 @@ from pawl.rules.drift import names
 
 _ORDERLY = ("down", "starting", "stopping")
 NEEDED = (
-    "was taken out of service in the middle of an upgrade, and this plan needs it before it comes "
-    "to it."
+    "was left out of service by an interrupted upgrade, and this plan needs it before the step "
+    "that would restore it."
 )
-END_FIRST = "End that run with pawl abort, which puts it back, or go on with it: pawl run."
-"""Why no other plan can be made yet, and the remedy."""
+END_FIRST = "Restore it by ending that run with `pawl abort`, or continue the run with `pawl run`."
+"""The message and remedy for an interrupted step that blocks a new plan."""
+RESUMED_BY_PLAN = "No action is required: the plan completes the interrupted step first."
 
 
 def _stopped_in_order(host: str, component: str, state: ClusterState) -> bool:
@@ -39,35 +40,40 @@ def _stopped_in_order(host: str, component: str, state: ClusterState) -> bool:
 
 
 def _seen(host: str, component: str, state: ClusterState) -> Installed:
-    """Return the component as a host that answers tells it now."""
+    """Return a component's current status, or an empty status if its host is unreachable."""
     found = state.host(host)
     return found.of(component) if found and found.reachable else Installed(component=component)
 
 
 def _versions_beside(host: str, component: str, state: ClusterState) -> bool:
-    """Return whether the host shows that pawl was changing the component.
+    """Return whether the host shows that pawl was upgrading the component.
 
-    Either several versions are on disk, or the host has on record that pawl stopped it.
+    The evidence is either several versions on disk, or a record that pawl stopped the component.
     """
-    it = state.installed(host, component)
-    return _seen(host, component, state).by_pawl or len({*it.ready, it.chosen} - {""}) > 1
+    installed = state.installed(host, component)
+    return (
+        _seen(host, component, state).by_pawl
+        or len({*installed.ready, installed.chosen} - {""}) > 1
+    )
 
 
 def _on_its_way(m: EtcdMember, state: ClusterState, target: str) -> bool:
-    """Return whether the member's host is between two etcd releases on the way to `target`.
+    """Return whether the member's host is in the middle of an etcd upgrade to `target`.
 
-    It is if `target`, or a release before it, is on disk or chosen for the next start. Files that
-    an earlier, finished upgrade left behind are no evidence.
+    This is the case if `target` or an intermediate release is staged or selected for the next
+    start. Files left by an earlier, completed upgrade do not count.
     """
-    it = state.installed(m.host, "etcd")
-    if not target or not it.chosen:
+    installed = state.installed(m.host, "etcd")
+    if not target or not installed.chosen:
         return False
-    now, end = Version.parse(it.chosen), Version.parse(target)
-    lying = {Version.parse(v) for v in it.ready} | {now}
-    if end in lying or any(now < v < end for v in lying):
+    selected, end = Version.parse(installed.chosen), Version.parse(target)
+    on_disk = {Version.parse(v) for v in installed.ready} | {selected}
+    if end in on_disk or any(selected < v < end for v in on_disk):
         return True
-    told = [o.cluster_version for o in state.members if o.host != m.host and o.cluster_version]
-    return any(Version.parse(v).minor_line < now.minor_line for v in told)
+    cluster_versions = [
+        o.cluster_version for o in state.members if o.host != m.host and o.cluster_version
+    ]
+    return any(Version.parse(v).minor_line < selected.minor_line for v in cluster_versions)
 
 
 def member(m: EtcdMember, state: ClusterState, target: Target) -> bool:
@@ -88,19 +94,19 @@ def member(m: EtcdMember, state: ClusterState, target: Target) -> bool:
 def server(a: ApiServer, state: ClusterState) -> bool:
     """Return whether an unfinished step took this API server out of service."""
     entry = state.balancer_member(a.host)
-    ordered_out = entry is None or entry.admin != "ready"
-    if state.balancer and not ordered_out and a.ready:
+    drained = entry is None or entry.admin != "ready"
+    if state.balancer and not drained and a.ready:
         return False
-    ours = (
+    by_pawl = (
         _versions_beside(a.host, "kube-apiserver", state)
         or _is_new(a.host, state)
         or replaced(a.host, state)
     )
-    if not ours:
+    if not by_pawl:
         return False
     stopped = _stopped_in_order(a.host, "kube-apiserver", state)
     booting = _is_new(a.host, state) and not a.ready
-    return stopped or booting or (bool(state.balancer) and ordered_out)
+    return stopped or booting or (bool(state.balancer) and drained)
 
 
 def controller(c: Controller, state: ClusterState) -> bool:
@@ -115,7 +121,7 @@ def controller(c: Controller, state: ClusterState) -> bool:
 
 
 def out_of_service(state: ClusterState, target: Target) -> list[str]:
-    """Return the hosts whose etcd member or API server an unfinished step has left out."""
+    """Return the hosts whose etcd member or API server an unfinished step left out of service."""
     hosts = {m.host for m in state.members if member(m, state, target)}
     return sorted(hosts | {a.host for a in state.api_servers if server(a, state)})
 
@@ -130,18 +136,18 @@ def _is_new(host: str, state: ClusterState) -> bool:
 
 
 def replaced(host: str, state: ClusterState) -> bool:
-    """Return whether another machine has taken this one's place."""
+    """Return whether a replacement machine exists for this host."""
     names = (host, marks.identity(state, host))
     return any(m.name != host and m.replaces in names for m in state.machines)
 
 
 def unexplained(state: ClusterState, target: Target) -> tuple[Unread, ...]:
-    """Return what could not be read for another reason than a step that was cut off."""
+    """Return the unreadable sources that no interrupted step accounts for."""
     return tuple(u for u in state.unread if not explained(u, state, target))
 
 
 def explained(unread: Unread, state: ClusterState, target: Target) -> bool:
-    """Return whether a source is unread only because an unfinished step stopped it."""
+    """Return whether a source is unreadable only because an unfinished step stopped it."""
     hosts = out_of_service(state, target)
     hosts += [c.host for c in state.controllers if controller(c, state)]
     hosts += [n.host or n.name for n in state.nodes if node(n, state)]

@@ -1,14 +1,13 @@
-"""What must hold all the while, asked of a state that was observed or projected.
+"""The safety invariants that must hold throughout an upgrade.
 
-The planner asks it of every step that it adds (`broken_by`), the decision of the step that it is
-about to start: so the hard invariants are asserted twice, over states that nobody had to wait for.
+The planner checks them for every step that it adds (`broken_by`), and `decide` checks them again
+before it starts the step. Both use a projected state, so a violation is found before it happens.
 
-The invariants:
-  1. etcd keeps quorum, unless it has one or two members, in which case the plan announces downtime;
-  2. at most one etcd member and at most one API server are down at once;
-  3. no component breaches the version skew policy against any live one (an API server counts as
-     what it emulates);
-  4. at least one API server serves, unless there is a single one.
+1. etcd keeps quorum. With one or two members it cannot, and the plan announces the downtime.
+2. At most one etcd member and at most one API server are down at the same time.
+3. No component violates the version skew policy against any live component. An API server counts
+   as the version that it emulates.
+4. At least one API server is serving, unless the cluster has only one.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from pawl.rules import quorum, skew
 
 
 def violations(state: ClusterState) -> tuple[str, ...]:
-    """Return one sentence for each invariant that this state breaks."""
+    """Return a message for each safety invariant that this cluster state violates."""
     found = list(skew.breaches(state))
     voters = state.voters
     down = [m.name for m in voters if not m.healthy]
@@ -29,18 +28,18 @@ def violations(state: ClusterState) -> tuple[str, ...]:
             f"{quorum.size(len(voters))} for quorum."
         )
     elif len(down) > 1:
-        found.append(f"etcd members {', '.join(down)} are down at once.")
+        found.append(f"etcd members {', '.join(down)} are down at the same time.")
     servers = state.api_servers
-    silent = [a.host for a in servers if not state.serves(a.host)]
-    if len(servers) > 1 and len(silent) == len(servers):
+    not_serving = [a.host for a in servers if not state.serves(a.host)]
+    if len(servers) > 1 and len(not_serving) == len(servers):
         found.append("no API server serves through the load balancer.")
-    elif len(silent) > 1:
-        found.append(f"API servers {', '.join(silent)} are out of service at once.")
+    elif len(not_serving) > 1:
+        found.append(f"API servers {', '.join(not_serving)} are out of service at the same time.")
     return tuple(found)
 
 
 def broken_by(action: Action, state: ClusterState) -> tuple[str, ...]:
-    """Return which invariants it would break that hold now, at its worst moment or at its end."""
+    """Return the new invariant violations that an action would cause while or after it runs."""
     before = set(violations(state))
     moments = (action.during(state), action.after(state))
     found = (v for moment in moments for v in violations(moment) if v not in before)

@@ -1,8 +1,9 @@
-"""Tell which flags in static pods' manifests are not kubeadm's, by the configuration that it keeps.
+"""Finds the flags in static pod manifests that kubeadm would not generate from kubeadm-config.
 
-`kubeadm upgrade` writes manifests anew, and a control plane that joins gets new ones: both have
-only what stands there. Sources: kubeadm 1.24 to 1.37, `phases/controlplane/manifests.go` and
-`phases/etcd/local.go`; tests/conformance/test_real_kubeadm.py asks the real one.
+`kubeadm upgrade` regenerates the manifests, and a joining control plane node gets new ones. Both
+contain only the flags that follow from the ConfigMap. Sources: kubeadm 1.24 to 1.37,
+`phases/controlplane/manifests.go` and `phases/etcd/local.go`.
+tests/conformance/test_real_kubeadm.py compares this module with the real kubeadm.
 """
 
 from __future__ import annotations
@@ -16,8 +17,11 @@ from pawl.model.facts.flags import EMULATED_VERSION, name_of
 
 
 class KubeadmConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """What a ClusterConfiguration says of flags. `extra_args`: by component; one without "=" is
-    merged into kubeadm's own value. `etcd_servers`: "" for the member beside each API server."""
+    """The fields of kubeadm's ClusterConfiguration that determine component flags.
+
+    `extra_args` maps each component to its flags. A flag without "=" is merged into kubeadm's own
+    value. `etcd_servers` is "" if each API server uses its local etcd member.
+    """
 
     extra_args: dict[str, tuple[str, ...]] = {}
     certificates: str = "/etc/kubernetes/pki"
@@ -78,19 +82,25 @@ _WRITTEN = {
         --snapshot-count=10000
         --feature-gates=InitialCorruptCheck=true --watch-progress-notify-interval=5s""",
 }
-"""By component; a flag without "=" has a value of its own on each machine."""
+"""The flags that kubeadm generates, by component. A flag without "=" has a per-host value."""
 _POD_SUBNET = """
     --allocate-node-cidrs=true --cluster-cidr={config.pod_subnet}
     --service-cluster-ip-range={config.service_subnet}"""
-"""What the controller-manager gets besides, where the configuration has a `podSubnet`."""
+"""The additional controller manager flags for a configuration with a `podSubnet`."""
 _BESIDE = ("https://127.0.0.1:2379", "https://[::1]:2379")
 
 
 def by_hand(component: str, flags: Iterable[str], config: KubeadmConfig) -> tuple[str, ...]:
-    """Return the names of a static pod's flags that kubeadm would leave out, or give other values.
-    `--emulated-version` is pawl's, and goes when the upgrade ends."""
-    told = (EMULATED_VERSION, *config.extra_args.get(component, ()), *_written(component, config))
-    known = {setting for flag in told for setting in _settings(component, flag)}
+    """Return the names of a static pod's flags that kubeadm would drop or set differently.
+
+    `--emulated-version` is ignored, because pawl removes it at the end of the upgrade.
+    """
+    expected = (
+        EMULATED_VERSION,
+        *config.extra_args.get(component, ()),
+        *_written(component, config),
+    )
+    known = {setting for flag in expected for setting in _settings(component, flag)}
     others = (
         name_of(flag)
         for flag in flags
@@ -100,8 +110,11 @@ def by_hand(component: str, flags: Iterable[str], config: KubeadmConfig) -> tupl
 
 
 def _settings(component: str, flag: str) -> list[str]:
-    """Return what a flag sets: each feature gate by itself, and of etcd's old flags, what has taken
-    their place. pawl writes the ones that a release takes (`facts.etcd_flags`)."""
+    """Normalize a flag into a list of comparable settings.
+
+    Feature gates are listed one by one. Old etcd flags are mapped to their new names, because pawl
+    writes whichever name a release accepts (`facts.etcd_flags`).
+    """
     if component == "etcd":
         (flag,) = etcd_flags.with_new_names((flag,))
     name, _, value = flag.partition("=")
@@ -110,7 +123,7 @@ def _settings(component: str, flag: str) -> list[str]:
 
 
 def _written(component: str, config: KubeadmConfig) -> list[str]:
-    """Return the flags that kubeadm writes by itself."""
+    """Return the flags that kubeadm generates for a component."""
     text = _WRITTEN.get(component, "")
     if component == "kube-controller-manager" and config.pod_subnet:
         text += _POD_SUBNET

@@ -29,9 +29,9 @@ def differences(
         state: The live cluster state.
         waivers: The waivers in this machine's waiver file.
     """
-    one, other = _comparable(stored), _comparable(own)
-    found = [f"Its `{name}` differs." for name in _unequal(one, other) if name != "steps"]
-    found += _first_step_difference(one.steps, other.steps)
+    left, right = _comparable(stored), _comparable(own)
+    found = [f"Its `{name}` differs." for name in _unequal(left, right) if name != "steps"]
+    found += _first_step_difference(left.steps, right.steps)
     found += _checksum_differences(stored, own, state)
     found += _waiver_differences(stored, own, waivers)
     return list(dict.fromkeys(found))
@@ -93,7 +93,7 @@ def _first_step_difference(stored: Sequence[Step], own: Sequence[Step]) -> list[
 
 
 def _checksum_differences(stored: Plan, own: Plan, state: ClusterState) -> Iterator[str]:
-    """Yield the releases with other checksums than the artifact source or the host reports."""
+    """Yield a message for each release whose checksums match neither the source nor the host."""
     needed = [p for step in own.steps for p in step.action.installs(state)]
     needed += [p for row in own.binaries for p in _places(row)]
     wrong = [p for p in needed if approved(stored.binaries, p) != approved(own.binaries, p)]
@@ -114,7 +114,7 @@ def _places(row: Binaries) -> list[Place]:
 
 
 def _waiver_differences(stored: Plan, own: Plan, waivers: Sequence[Waiver]) -> Iterator[str]:
-    """Yield the findings that `stored` waives and this machine does not."""
+    """Yield a message for each waiver in `stored` that the local waiver file does not grant."""
     current = [w for w in waivers if w.expires >= iso_date(own.source.taken_at)]
     for found in stored.findings:
         covered = own.accepts(found.code, found.subject) or any(w.covers(found) for w in current)

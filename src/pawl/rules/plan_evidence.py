@@ -1,10 +1,8 @@
-"""What was found out before the plan, beside the cluster's state: facts in, findings later.
+"""The results of the lookups that pawl makes before planning, in addition to the cluster state.
 
-    state + Beforehand ──checks──> findings ──accept──> plan
-
-`PlanEvidence` holds what hosts have in use, what binaries said, the release notes and the scan,
-each as facts. What was not looked at is named in `left_out` with who left it out, and becomes a
-part of the plan: absence of findings never looks like a look that found nothing."""
+The checks turn this evidence into findings. Skipped lookups are listed in `left_out`, with the
+reason, and become part of the plan, so that a skipped check is never mistaken for a passed one.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +18,18 @@ from pawl.rules.kubeadm_manifests import KubeadmConfig
 
 
 class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
-    """`notes_unread` are sentences on minors whose notes are not known, `notes_newer` on patch
-    releases that are newer than what was read. `asked` names the binaries that were asked on this
-    machine ("kubelet 1.37.0"), `not_asked` those that could not be. `scan` and `inventory` hold
-    findings that were made of a scan of the cluster and of the add-ons that run in it.
+    """The evidence that the preflight checks use in addition to the cluster state.
+
+    Attributes:
+        uses: The flags and configuration in use on each host.
+        notes: The evaluated release notes.
+        notes_unread: Messages about minor releases whose notes are unavailable.
+        notes_newer: Messages about patch releases that are newer than the available notes.
+        scan: The findings of the cluster scan.
+        inventory: The findings of the add-on inventory.
+        asked: The target binaries that were tested on the runner, such as "kubelet 1.37.0".
+        not_asked: The target binaries that could not be tested.
+        left_out: The lookups that were skipped.
     """
 
     uses: tuple[HostUse, ...] = ()
@@ -33,11 +39,11 @@ class PlanEvidence(msgspec.Struct, frozen=True, kw_only=True):
     scan: tuple[Finding, ...] = ()
     scan_unread: tuple[Unread, ...] = ()
     kubeadm: KubeadmConfig | None = None
-    """What kubeadm keeps of a cluster that it has made."""
+    """The contents of the kubeadm-config ConfigMap, if the cluster has one."""
     inventory: tuple[Finding, ...] = ()
     inventory_unread: tuple[Unread, ...] = ()
     moves: DrainForecast | None = None
-    """What draining the nodes will ask for."""
+    """The predicted effects of draining the nodes."""
     asked: tuple[str, ...] = ()
     not_asked: tuple[Unread, ...] = ()
     left_out: tuple[LeftOut, ...] = ()

@@ -21,11 +21,11 @@ def pool_sizes(state: ClusterState) -> dict[str, int]:
 
 def shrunken_pools(plan: Plan, state: ClusterState) -> list[str]:
     """Return a sentence for each pool of the plan that is smaller than when the plan was made."""
-    now = pool_sizes(state)
+    current = pool_sizes(state)
     return [
-        f"Pool {pool} has shrunk from {size} to {now.get(pool, 0)}."
+        f"Pool {pool} has shrunk from {size} to {current.get(pool, 0)}."
         for pool, size in plan.source.pool_sizes.items()
-        if now.get(pool, 0) < size and plan.target.pool in ("", pool)
+        if current.get(pool, 0) < size and plan.target.pool in ("", pool)
     ]
 
 

@@ -1,11 +1,12 @@
-"""How long a step will take, before it is done.
+"""Predicts the duration of steps and runs.
 
-Where the number comes from, the first that is there (`Step.seconds_from`):
-  itself    a soak takes as long as it says
-  setting   `policy.durations` of pawl.yaml, by kind
-  runs      steps of the kind in earlier runs of this cluster (`experience`)
-  pods      for a node that is drained: what its own pods need to be Ready elsewhere
-  table     the `SECONDS` of the kind, measured in the lab
+A step's duration comes from the first available source (`Step.seconds_from`):
+
+    itself    the configured length of a soak
+    setting   `policy.durations` in pawl.yaml, by kind of step
+    runs      steps of the same kind in earlier runs of this cluster (`experience`)
+    pods      for a drain, the time until the node's pods are Ready on other nodes
+    table     the `SECONDS` default of the step's kind, measured on a test cluster
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ from pawl.rules.experience import Experience, learned, rounded
 from pawl.rules.run_view import RunView
 
 UPLOADS = 2
-"""Binaries staged at once, so that one is sent while the other is checked on its host. More
-are no quicker: an upload is bound by one core of this machine."""
+"""The number of binaries staged at once, so that one uploads while the other is verified on its
+host. More would not be faster, because uploads are limited by one CPU core of the runner."""
 
 
 def predicted(
@@ -32,27 +33,36 @@ def predicted(
     experience: Experience,
     others: float = 0.0,
 ) -> tuple[float, SecondsFrom]:
-    """Return the seconds that one step takes, and where that comes from. `drain_seconds`: what each
-    node's pods need. Of what earlier nodes took, a node with twice the pods takes twice. `others`:
-    seconds that it waits for others: the load balancer, rolling updates."""
+    """Return a step's predicted duration in seconds, and the source of the prediction.
+
+    Args:
+        action: The step's action.
+        settings: The durations from `policy.durations`, by kind of step.
+        drain_seconds: The seconds that each node's pods need to become Ready on other nodes.
+        experience: The durations from earlier runs. They are scaled by the node's drain time
+            relative to the median node.
+        others: Additional seconds of waiting for the load balancer or for rolling updates.
+    """
     if action.fixed_seconds is not None:
         return action.fixed_seconds, "itself"
     if action.kind in settings:
         return settings[action.kind], "setting"
-    own = usual = action.SECONDS + others
+    estimate = typical = action.SECONDS + others
     pods = action.node in drain_seconds
     if pods:
-        own = drain_seconds[action.node] + action.BESIDE_PODS + others
-        usual = median(drain_seconds.values()) + action.BESIDE_PODS + others
+        estimate = drain_seconds[action.node] + action.BESIDE_PODS + others
+        typical = median(drain_seconds.values()) + action.BESIDE_PODS + others
     if times := experience.get(action.timed_as):
-        here = learned(usual, times)
-        return rounded(here * own / usual if usual else here), "runs"
-    return own, "pods" if pods else "table"
+        blended = learned(typical, times)
+        return rounded(blended * estimate / typical if typical else blended), "runs"
+    return estimate, "pods" if pods else "table"
 
 
 def balancing(action: AnyAction, state: ClusterState, times: Times | None) -> float:
-    """Seconds of a step in which an API server leaves the load balancer, and comes back. `times`:
-    None where there is no balancer."""
+    """Return the seconds that a step waits for an API server to leave and rejoin the load balancer.
+
+    `times` is None if the cluster has no load balancer.
+    """
     if times is None:
         return 0.0
     leaves = max(times.leaves, times.silent) if action.leaves_balancer(state) else 0.0
@@ -65,11 +75,16 @@ def schedule(
     spent: Mapping[str, float] | None = None,
     takes: Mapping[str, float] | None = None,
 ) -> dict[str, tuple[float, float]]:
-    """Return (begin, end) of each remaining step, in seconds from now.
+    """Return (start, end) for each remaining step, in seconds from now.
 
-    Steps run in parallel where `after` allows it, with at most `UPLOADS` uploads at once. `spent`
-    says how long a step has been running. `takes` says how long each one takes,
-    where the plan is known to err.
+    Steps run in parallel where their dependencies allow it, with at most `UPLOADS` concurrent
+    uploads.
+
+    Args:
+        steps: The steps of the plan.
+        done: The IDs of the completed steps.
+        spent: The seconds that each running step has already taken.
+        takes: Corrected durations in seconds, which replace the plan's predictions.
     """
     free = [0.0] * UPLOADS
     found: dict[str, tuple[float, float]] = {}
@@ -77,13 +92,13 @@ def schedule(
         if step.id in done:
             continue
         begin = max((found[a][1] for a in step.after if a in found), default=0.0)
-        whole = step.seconds if takes is None else takes[step.id]
-        lasts = max(0.0, whole - (spent or {}).get(step.id, 0.0))
+        total = step.seconds if takes is None else takes[step.id]
+        remaining = max(0.0, total - (spent or {}).get(step.id, 0.0))
         if isinstance(step.action, StageBinaries):
             lane = min(range(UPLOADS), key=free.__getitem__)
             begin = max(begin, free[lane])
-            free[lane] = begin + lasts
-        found[step.id] = (begin, begin + lasts)
+            free[lane] = begin + remaining
+        found[step.id] = (begin, begin + remaining)
     return found
 
 
@@ -93,8 +108,10 @@ def wall_seconds(steps: Iterable[Step], done: Collection[str] = ()) -> float:
 
 
 def worked_seconds(view: RunView, now: float) -> float:
-    """Return for how long a run has worked until `now`: it also waits, for people and for windows,
-    which nobody predicts."""
+    """Return the seconds that a run has spent executing steps, as of `now`.
+
+    This excludes waits for approvals and maintenance windows, which predictions do not cover.
+    """
     until = view.ended_at or now
     return busy_seconds(
         (s.started_at, s.ended_at or (until if s.running else s.started_at))
@@ -104,7 +121,7 @@ def worked_seconds(view: RunView, now: float) -> float:
 
 
 def busy_seconds(intervals: Iterable[tuple[float, float]]) -> float:
-    """Return for how long at least one of the intervals lasts."""
+    """Return the total length of the union of these (start, end) intervals."""
     total, last = 0.0, float("-inf")
     for begin, end in sorted(intervals):
         total += max(0.0, end - max(begin, last))

@@ -1,14 +1,14 @@
-"""etcd's quorum arithmetic, for a step that keeps the voter in the membership.
+"""etcd quorum rules for steps that restart a voting member without changing the membership.
 
-N voters need q = N // 2 + 1 of them. While one member is stopped for a swap or its machine is
-rebuilt on the same data disk, N stays what it is. So the rule is:
+A cluster of N voters needs q = N // 2 + 1 of them. N does not change while a member is stopped for
+an upgrade, or while its machine is rebuilt on the same data disk. The rules are:
 
-    healthy voters other than the target >= q          (the step may be finished)
-    all other voters healthy, no learner, no alarm     (a voluntary step may be begun)
+    healthy voters other than the target >= q          (required to complete a step)
+    all other voters healthy, no learner, no alarm     (required to start a voluntary restart)
 
-The first alone would let a five-member cluster be rolled with one member already lost; a second
-fault would then stop all writes, so a voluntary step asks for more. It differs from Cluster API's
-projection, which is for remove-then-add and would allow two members to become one.
+The first rule alone would allow a rolling upgrade of five members with one already lost, where a
+second failure would stop all writes. Voluntary restarts therefore have the stricter rule. Cluster
+API's calculation is different: it assumes remove-then-add, and would let two members become one.
 
 A cluster of one or two members loses quorum whenever a member restarts. The plan announces that
 downtime, and the other member of a pair must be healthy before each restart.
@@ -40,10 +40,10 @@ def announced_outage(state: ClusterState) -> bool:
 
 
 def why_not_stop(state: ClusterState, host: str) -> str:
-    """Return why the member on `host` must not be stopped now; "" if it may.
+    """Return the reason why the etcd member on `host` cannot be stopped now, or "" if it can.
 
-    A member that is down already may always be worked on: nothing more is lost, and if a second one
-    has failed meanwhile this is what restores quorum.
+    A member that is already down may always be worked on. This cannot make the outage worse, and it
+    restores quorum if a second member has failed in the meantime.
     """
     voters = state.voters
     target = state.member(host)
@@ -51,37 +51,37 @@ def why_not_stop(state: ClusterState, host: str) -> str:
         return f"no etcd member is known on {host}."
     if len(voters) == 1 or not target.healthy:
         return ""
-    there = [m.member_id for m in state.members if m.host == host]
-    if len(there) > 1:
+    member_ids = [m.member_id for m in state.members if m.host == host]
+    if len(member_ids) > 1:
         return (
-            f"etcd lists {len(there)} members on {host} ({', '.join(there)}): remove the one that "
-            "is gone first, with `etcdctl member remove`."
+            f"etcd lists {len(member_ids)} members on {host} ({', '.join(member_ids)}): remove the "
+            "stale member first, with `etcdctl member remove`."
         )
     others = healthy_others(state, host)
     need = size(len(voters))
-    sick = [m.name for m in voters if m.host != host and not m.healthy]
+    unhealthy = [m.name for m in voters if m.host != host and not m.healthy]
     if len(others) < need and not announced_outage(state):
         return (
             f"only {len(others)} of {len(voters)} etcd voters besides {host} are healthy, and "
-            f"{need} are needed for quorum: fix {', '.join(sick)} first."
+            f"{need} are needed for quorum: fix {', '.join(unhealthy)} first."
         )
-    if sick:
+    if unhealthy:
         return (
-            f"etcd member {', '.join(sick)} is not healthy; a voluntary stop of {host} needs all "
-            "others healthy."
+            f"etcd member {', '.join(unhealthy)} is not healthy; pawl stops {host} only if all "
+            "other members are healthy."
         )
     learners = [m.name for m in state.members if m.learner]
     if learners:
-        return f"etcd learner {', '.join(learners)} is left over: promote or remove it first."
+        return f"etcd member {', '.join(learners)} is a learner: promote or remove it first."
     return alarmed(state)
 
 
 def alarmed(state: ClusterState) -> str:
-    """Return a sentence on the alarms that etcd raises, "" if none.
+    """Return a message that names the active etcd alarms, or "" if there are none.
 
-    With NOSPACE nothing can be written, not even pawl's own Lease.
+    A NOSPACE alarm blocks all writes, including updates of pawl's own Lease.
     """
     alarms = sorted({a for m in state.members for a in m.alarms})
     if alarms:
-        return f"etcd alarm {', '.join(alarms)} is raised: clear its cause and disarm it first."
+        return f"etcd alarm {', '.join(alarms)} is active: fix its cause and disarm it first."
     return ""

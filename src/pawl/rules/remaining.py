@@ -1,11 +1,11 @@
-"""How long a run still takes: the plan's predictions, corrected by how its steps have gone so far.
+"""Estimates a run's remaining time from the plan's predictions and the actual step durations.
 
-    pace of the run        (A + actual seconds) / (A + predicted seconds) of all steps
-    pace of a kind         the same of its own steps, with the run's pace for half a step more
+    pace of the run     (A + actual seconds) / (A + predicted seconds), over all steps
+    pace of a kind      actual / predicted for that kind, plus half a step at the run's pace
 
-On a busy machine everything takes twice as long, and the first steps tell. A step that runs longer
-than it should counts already while it runs, so that the time left does not stand still. Soaks take
-what the plan says.
+On a busy host every step may take twice as long, which the first steps reveal. An overdue step
+affects the pace while it is still running, so that the estimate keeps updating. Soaks keep their
+planned duration.
 """
 
 from __future__ import annotations
@@ -17,15 +17,16 @@ from pawl.model.plan import Plan, Step
 from pawl.rules.predict import schedule
 
 AS_PREDICTED = 120.0
-"""Seconds (A) that count as gone as predicted: what some kinds of steps took says little of others.
-In an upgrade whose first steps took twice as long as planned, the time left was off by two minutes
-on average with 30 s, and by one with this."""
+"""The seconds (A) that are assumed to have gone as predicted, because one kind of step says little
+about others. In an upgrade whose first steps took twice as long as planned, the mean error of the
+estimate was two minutes with A = 30 s, and one minute with this value."""
 OF_THE_RUN = 0.5
-"""Steps of a kind for which the run's own pace stands."""
+"""The weight, in steps, of the run's overall pace in the pace of each kind of step."""
 
 
 class Remaining:
-    """Follows the events of one run. `done`: steps that were done before it."""
+    """Estimates the remaining time of a run from its events. `done` holds the completed step
+    IDs."""
 
     def __init__(self, plan: Plan, done: set[str]) -> None:
         self._steps = {s.id: s for s in plan.steps}
@@ -43,32 +44,32 @@ class Remaining:
                     self._took[event.step] = max(0.0, event.at - self._began.pop(event.step))
 
     def seconds(self, now: float) -> float:
-        """Return the seconds that are left at `now`."""
+        """Return the estimated seconds until the run finishes, as of Unix time `now`."""
         spent = {step: max(0.0, now - began) for step, began in self._began.items()}
-        takes = self.predicted(now)
-        left = schedule(self._steps.values(), self.done, spent, takes)
-        return max((end for _, end in left.values()), default=0.0)
+        durations = self.predicted(now)
+        pending = schedule(self._steps.values(), self.done, spent, durations)
+        return max((end for _, end in pending.values()), default=0.0)
 
     def predicted(self, now: float) -> dict[str, float]:
-        """Return the seconds that each step of the plan takes, by what is known at `now`."""
+        """Return the corrected duration in seconds of every step, as of Unix time `now`."""
         known = dict(self._took)
         for step_id, began in self._began.items():
             if step_id in self._steps and now - began > self._steps[step_id].seconds:
                 known[step_id] = now - began
         actual: defaultdict[str, float] = defaultdict(float)
-        should: defaultdict[str, list[float]] = defaultdict(list)
+        planned: defaultdict[str, list[float]] = defaultdict(list)
         for step_id, seconds in known.items():
             step = self._steps[step_id]
             if step.action.fixed_seconds is None:
                 actual[step.action.kind] += seconds
-                should[step.action.kind].append(step.seconds)
-        whole = sum(map(sum, should.values()))
-        run = (AS_PREDICTED + sum(actual.values())) / (AS_PREDICTED + whole)
+                planned[step.action.kind].append(step.seconds)
+        total_planned = sum(map(sum, planned.values()))
+        run = (AS_PREDICTED + sum(actual.values())) / (AS_PREDICTED + total_planned)
 
         def pace(step: Step) -> float:
             if step.action.fixed_seconds is not None:
                 return 1.0
-            own = should[step.action.kind]
+            own = planned[step.action.kind]
             beside = OF_THE_RUN * sum(own) / len(own) if own else 0.0
             if not beside:
                 return run

@@ -1,9 +1,8 @@
-"""Which certificates of a cluster made by kubeadm are renewed on the way.
+"""Selects the certificates that pawl renews during the upgrade of a kubeadm cluster.
 
-A component takes up its new certificate when it is restarted. An upgrade of the control plane
-restarts all that use one, so nothing is restarted for a certificate alone: the API server and the
-controllers run another version afterwards, and etcd reads its files at each new connection
-(client/pkg/transport/listener.go).
+A component loads a new certificate when it restarts. A control plane upgrade restarts the API
+server and the controllers anyway, and etcd rereads its files for each new connection
+(client/pkg/transport/listener.go), so the renewal needs no extra restart.
 """
 
 from __future__ import annotations
@@ -19,15 +18,17 @@ DAY = 86_400.0
 
 
 def due(host: Host, state: ClusterState, target: Target, config: Config) -> tuple[Certificate, ...]:
-    """Return the certificates of a host that end within `policy.limits.certificate_renewal`, where
-    its API server is to run a newer version. One that has ended is a person's to renew: the API may
-    be away already."""
+    """Return the host's certificates that expire within `policy.limits.certificate_renewal` days.
+
+    The result is empty unless the host's API server is upgraded. Expired certificates are excluded
+    and must be renewed by an operator, because the API may already be down.
+    """
     server = state.api_server(host.name)
-    asked = target.kubernetes and (not target.only or "control-plane" in target.only)
-    if config.layout.kind != "kubeadm" or server is None or not asked:
+    in_scope = target.kubernetes and (not target.only or "control-plane" in target.only)
+    if config.layout.kind != "kubeadm" or server is None or not in_scope:
         return ()
-    now = version_of("kube-apiserver", server, state)
-    if now is None or now >= Version.parse(target.kubernetes):
+    current = version_of("kube-apiserver", server, state)
+    if current is None or current >= Version.parse(target.kubernetes):
         return ()
     until = state.taken_at + config.policy.limits.certificate_renewal * DAY
     return tuple(c for c in certificates.renewable(host) if state.taken_at < c.not_after < until)

@@ -87,7 +87,7 @@ def _merge_certificate_copies(blockers: list[Finding], state: ClusterState) -> l
 
 
 def _without_undecided_notes(blockers: list[Finding], notes: Iterable[Judged]) -> list[Finding]:
-    """Drop the release notes that could be ruled out if the unread sources were readable."""
+    """Drop the release notes that could be ruled out if the unavailable sources were readable."""
     if not {f.code for f in blockers} & {UNREACHABLE, UNREAD, UNREAD_CONFIGURATION}:
         return blockers
     undecided = {note.item.subject for note in notes if note.verdict != "applies"}

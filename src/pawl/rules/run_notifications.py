@@ -1,7 +1,7 @@
-"""What people are told of a run: that it waits for them, has stopped, or is done.
+"""Builds the notifications for a run that needs an operator, has stopped, or has finished.
 
-Each of these once. A pause that outlives the death of its process, or a second `pawl run`, is the
-same pause; one after a `pawl resume` is another.
+Each event is announced once. A pause is still the same event after its runner process dies or after
+another `pawl run`. A pause that follows `pawl resume` is a new event.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pawl.rules.standing import Standing, to_accept
 
 
 class News(msgspec.Struct, frozen=True, kw_only=True):
-    """`key` tells one event from the next, `what` is its heading, `command` what to type."""
+    """A run event to announce, with a deduplication `key`, a heading and the next command."""
 
     key: str
     what: str
@@ -27,7 +27,7 @@ class News(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RunNotification(Notification, frozen=True, kw_only=True):
-    """A notification about a run; `link` leads to the page, "" where there is none."""
+    """A notification about a run. `link` is a web UI URL, or "" if there is no web UI."""
 
     what: str
     why: str
@@ -40,17 +40,17 @@ class RunNotification(Notification, frozen=True, kw_only=True):
 
     @property
     def text(self) -> str:
-        out = [line(self.why), "", f"In a shell: {self.command}"]
-        return "\n".join([*out, *([f"On the page: {self.link}"] if self.link else [])]) + "\n"
+        out = [line(self.why), "", f"Command: {self.command}"]
+        return "\n".join([*out, *([f"Web UI: {self.link}"] if self.link else [])]) + "\n"
 
 
 def news(standing: Standing, view: RunView) -> News | None:
-    """Return what people must know of how a cluster stands; None for what goes on by itself."""
+    """Return the event to announce for a cluster's status, or None if it needs no attention."""
     plan, run = standing.plan[:12], standing.run
     if standing.kind == "approval":
         name = standing.asks[0]
         if name == run:
-            what = "is upgraded, and holds others"
+            what = "is upgraded, but blocks other clusters"
             return News(key=f"{run} holds", what=what, command=to_accept(run))
         command = f"pawl approve {plan}" + (f" {name}" if name != "plan" else "")
         return News(key=f"{plan} {name}", what=f"waits for the approval {name}", command=command)
@@ -59,10 +59,10 @@ def news(standing: Standing, view: RunView) -> News | None:
     if not (run or plan) or standing.kind not in ("paused", "failed", "stopped"):
         return None
     if not run:
-        return News(key=f"{plan} stopped", what="does not begin", command=f"pawl run {plan}")
+        return News(key=f"{plan} stopped", what="cannot start", command=f"pawl run {plan}")
     if standing.kind == "stopped":
-        go = goes_on(run, "paused" if view.paused else "", aborted=bool(view.aborted))
-        return News(key=f"{run} stopped {view.epoch}", what="has stopped", command=go)
+        resume = goes_on(run, "paused" if view.paused else "", aborted=bool(view.aborted))
+        return News(key=f"{run} stopped {view.epoch}", what="has stopped", command=resume)
     what = "has failed" if standing.kind == "failed" else "is paused"
     key = f"{run} {standing.kind} {view.resumes}"
     return News(key=key, what=what, command=f"pawl resume {run}")
@@ -71,9 +71,12 @@ def news(standing: Standing, view: RunView) -> News | None:
 def notification(
     cluster: str, found: News, standing: Standing, reader: ReaderConfig, url: str
 ) -> RunNotification:
-    """Return the notification that tells a reader; `url` is the page's, "" for none."""
+    """Build the notification of an event for one recipient.
+
+    `url` is the base URL of the web UI, or "" if there is none.
+    """
     parts = (cluster, found.key, reader.notifier, *reader.to)
-    place = f"{url.rstrip('/')}/cluster/{quote(cluster)}" if url else ""
+    cluster_url = f"{url.rstrip('/')}/cluster/{quote(cluster)}" if url else ""
     return RunNotification(
         id=hashlib.sha256("\0".join(parts).encode()).hexdigest()[:32],
         kind="run",
@@ -84,5 +87,7 @@ def notification(
         what=found.what,
         why=standing.why,
         command=found.command,
-        link=f"{place}/plan/{standing.plan}" if place and standing.kind == "approval" else place,
+        link=f"{cluster_url}/plan/{standing.plan}"
+        if cluster_url and standing.kind == "approval"
+        else cluster_url,
     )

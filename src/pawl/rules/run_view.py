@@ -1,8 +1,8 @@
-"""Where a run stands: the fold of its events.
+"""Computes the state of a run by replaying its journal events.
 
-The journal is attribution, attempts and timing; whether a step's end state stands is always asked
-of the cluster (`Action.reached`). A view of no events is a run that has not begun, so a lost
-journal costs history and repeats what only the journal knows (soaks, approvals), never safety.
+The journal records who did what, the attempts, and the timing. Whether a step's end state is in
+effect is always checked against the cluster (`Action.reached`). An empty journal is a run that has
+not started, so losing the journal loses history and repeats soaks and approvals, but is safe.
 """
 
 from __future__ import annotations
@@ -35,21 +35,21 @@ from pawl.model.events import (
 )
 
 ENDED = ("done", "aborted")
-"""Outcomes after which a run is over for good."""
+"""The final outcomes, after which a run cannot be resumed."""
 WAITING = "waiting"
-"""Outcome of a run that goes on when its next window opens."""
+"""The outcome of a run that resumes in its next maintenance window."""
 MOVES = ("evict", "delete")
-"""Effects that make a pod leave its node."""
+"""The effects that remove a pod from its node."""
 GATES = "gates"
-"""Who has paused a run, when measurements did."""
+"""The value of `paused_by` when a metric check paused the run."""
 USED_UP = "approval-used-up"
-"""Name of the evidence that ends all earlier approvals of a plan. Its data is the digest."""
+"""The name of the evidence that invalidates a plan's earlier approvals. Its data is the digest."""
 UNHEALTHY = "unhealthy-workloads"
 """Name of the evidence that lists the workloads that were unhealthy at preflight."""
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True):
-    """An effect whose intention was journalled and whose end was not: it may have happened."""
+    """A change whose intent is in the journal but whose result is not, so it may have happened."""
 
     step: str
     effect: str
@@ -57,37 +57,41 @@ class Effect(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Activity(msgspec.Struct, frozen=True, kw_only=True):
-    """The wait or the change that a step is busy with ("" if unknown), and its Unix start time."""
+    """The wait or change that a step is currently in ("" if unknown), and its Unix start time."""
 
     description: str
     since: float
 
 
 class GatesView(msgspec.Struct, frozen=True, kw_only=True):
-    """What measurements say. A `pawl resume` after their pause, or after their patience, takes note
-    of what they said: failures known then are `accepted`, and if they could not tell, a person has
-    told (`waived`)."""
+    """The latest result of a run's metric checks.
+
+    Running `pawl resume` after the checks paused or timed out the run acknowledges that result. The
+    failures known at that time become `accepted`, and an inconclusive result is `waived`.
+    """
 
     blocking: bool = False
     verdict: str = ""
     why: str = ""
     ends: int = -1
-    """How many ends of steps the last look has seen; -1 before the first."""
+    """The number of step completions that the last evaluation covered, or -1 before the first."""
     failed: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
     waived: bool = False
 
     @property
     def open(self) -> bool:
-        """Return whether the gates hold nothing back."""
+        """Return whether the metric checks allow the run to continue."""
         if not self.blocking or self.verdict == "pass":
             return True
         return self.waived and not set(self.failed) - set(self.accepted)
 
 
 class StepView(msgspec.Struct, frozen=True, kw_only=True):
-    """One step's history. Times are seconds since the epoch; `failures` counts since the last
-    resume, so that a person's `pawl resume` gives a full budget again."""
+    """The history of one step, with times in Unix time.
+
+    `failures` counts from the last resume, so `pawl resume` restores the full number of attempts.
+    """
 
     id: str
     attempts: int = 0
@@ -101,10 +105,9 @@ class StepView(msgspec.Struct, frozen=True, kw_only=True):
     last_failure: str = ""
     note: str = ""
     moved: int = 0
-    """Pods that it has moved, over all attempts."""
+    """The number of pods that the step has moved, over all attempts."""
     number: int = 0
-    """How many ends of steps the journal held with its last one: what was done after what, though
-    clocks be set."""
+    """The sequence number of the step's last completion. It orders steps even if clocks change."""
 
     @property
     def seconds(self) -> float | None:
@@ -115,7 +118,10 @@ class StepView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RunView(msgspec.Struct, frozen=True, kw_only=True):
-    """A run as its events tell it. `interrupted` are the steps that a dead process left begun."""
+    """The state of a run, derived from its journal events.
+
+    `interrupted` lists the steps that a runner process started but did not finish.
+    """
 
     run: str = ""
     plan: str = ""
@@ -127,19 +133,19 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     outcome_why: str = ""
     steps: dict[str, StepView] = {}
     ends: int = 0
-    """Times that a step was done."""
+    """The number of step completions so far."""
     resumes: int = 0
-    """Times that somebody has ordered it to go on."""
+    """The number of times that an operator has resumed the run."""
     resumed: int = 0
-    """`ends` when the process that runs it, or did last, took it up."""
+    """The value of `ends` when the current or most recent runner process started."""
     resumed_at: float | None = None
-    """When that was, by the clock of the machine that runs it."""
+    """The Unix time at which that runner process started, by its own clock."""
     waits: bool = True
-    """Whether that process waits for the next window itself, and is not started again for it."""
+    """Whether that runner process waits for the next maintenance window instead of exiting."""
     approvals: tuple[tuple[str, str], ...] = ()
     """(digest, name) of every approval."""
     paused: str = ""
-    """Why, or "" while not paused."""
+    """The reason for the pause, or "" if the run is not paused."""
     paused_by: str = ""
     aborted: str = ""
     aborted_by: str = ""
@@ -148,19 +154,21 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     """The workloads ("namespace/Kind/name") that were unhealthy at preflight."""
     waiting: str = ""
     waiting_since: float | None = None
-    """Since when the cluster has not been well enough, without a step being done or begun in
-    between. What is waited for otherwise (an approval, a gate, another try) is none of that."""
+    """The Unix time since which an unhealthy cluster has blocked the run. It is reset when a step
+    starts or completes. Waits for approvals, metric checks and retries do not count."""
     troubled: str = ""
-    """The step that could not begin because of it."""
+    """The ID of the step that the unhealthy cluster keeps from starting."""
     activities: dict[str, Activity] = {}
     """The current activity of each running or waiting step, by step ID."""
     unfinished: tuple[Effect, ...] = ()
     drained: tuple[str, ...] = ()
-    """Hosts that the run took out of the load balancer, or was about to, and has not put back."""
+    """The hosts that the run removed, or began to remove, from the load balancer and has not
+    re-added."""
     quarantined: dict[str, str] = {}
-    """Nodes that stay closed and old because they could not be drained, and why."""
+    """The nodes that stay cordoned at the old version because their drain failed, with the
+    reason."""
     gates: GatesView | None = None
-    """None while nobody looks at measurements."""
+    """The state of the metric checks, or None if they are not running."""
 
     def step(self, step_id: str) -> StepView:
         return self.steps.get(step_id) or StepView(id=step_id)
@@ -178,14 +186,16 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def goes_on(run: str, outcome: str, *, aborted: bool = False) -> str:
-    """Return the command that goes on with a run that has stopped with this outcome. Only a resume
-    lifts a pause, and gives a step that failed its attempts again."""
+    """Return the command that continues a run that stopped with this outcome.
+
+    Only `pawl resume` ends a pause and resets the attempts of a failed step.
+    """
     verb = "resume" if outcome in ("paused", "failed") else "run"
     return f"pawl {'abort' if aborted else verb} {run}"
 
 
 def fold(events: Iterable[AnyEvent]) -> RunView:
-    """Return the view that results from these events, in order."""
+    """Return the run state that results from replaying these events in order."""
     view = RunView()
     for event in events:
         view = apply(view, event)
@@ -193,25 +203,30 @@ def fold(events: Iterable[AnyEvent]) -> RunView:
 
 
 def with_approvals(view: RunView, given: RunView) -> RunView:
-    """Return the view with the approvals that were given by digest alone."""
+    """Return the run state with the approvals in `given`, which were granted by plan digest."""
     return replace(view, approvals=tuple(dict.fromkeys((*given.approvals, *view.approvals))))
 
 
 def left(view: RunView, at_work: Collection[str] = ()) -> RunView:
-    """Return the view with begun steps that nobody works on any more marked as interrupted.
+    """Return the run state with running steps that are not in `at_work` marked as interrupted.
 
-    Their process died, or they stopped at a safe point.
+    Their runner process died, or they stopped at a safe point.
     """
-    cut = [s for s in view.running if s not in at_work]
-    if not cut:
+    stopped = [s for s in view.running if s not in at_work]
+    if not stopped:
         return view
-    steps = {**view.steps, **{s: replace(view.step(s), running=False) for s in cut}}
-    return replace(view, steps=steps, interrupted=tuple(dict.fromkeys((*view.interrupted, *cut))))
+    steps = {**view.steps, **{s: replace(view.step(s), running=False) for s in stopped}}
+    return replace(
+        view, steps=steps, interrupted=tuple(dict.fromkeys((*view.interrupted, *stopped)))
+    )
 
 
 def _none_later(view: RunView, now: float) -> RunView:
-    """Return the view without times later than `now`, when another process takes the run up: the
-    clock of the machine before may have been ahead, or was set back since."""
+    """Return the run state with all timestamps capped at `now`.
+
+    This applies when a new runner process takes over, because the previous runner's clock may have
+    been ahead or may have been set back since.
+    """
 
     def past(time: float | None) -> float | None:
         return None if time is None else min(time, now)
@@ -234,8 +249,11 @@ def _with(view: RunView, step: StepView) -> RunView:
 
 
 def apply(view: RunView, event: AnyEvent) -> RunView:
-    """Return the view after one more event. What a pawl process writes that has lost the cluster to
-    another, because it slept, counts for nothing."""
+    """Return the run state after one more event.
+
+    Events with an outdated epoch are ignored. They come from a runner process that stalled and lost
+    the cluster lock to another process.
+    """
     if event.epoch > view.epoch:
         view = replace(view, epoch=event.epoch)
     elif event.epoch and event.epoch < view.epoch:
@@ -305,8 +323,8 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
             if event.trouble:
                 since = view.waiting_since if view.waiting_since is not None else event.at
                 return replace(view, waiting_since=since, troubled=event.step)
-            over = event.step == view.troubled
-            return replace(view, waiting_since=None) if over else view
+            recovered = event.step == view.troubled
+            return replace(view, waiting_since=None) if recovered else view
         case StepDone():
             view = replace(
                 view,
@@ -344,7 +362,8 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
             view = _open_again(view)
             steps = {k: replace(s, failures=0) for k, s in view.steps.items()}
             gates = view.gates
-            # Who lifts a pause of a pack or a person has not been asked about the gates.
+            # Resuming from a verification pack's or an operator's pause does not acknowledge the
+            # metric checks.
             if gates is not None and view.paused_by in ("", GATES):
                 gates = _accepted(gates)
             return replace(
@@ -362,21 +381,21 @@ def apply(view: RunView, event: AnyEvent) -> RunView:
         case RunEnded():
             return replace(view, ended_at=event.at, outcome=event.outcome, outcome_why=event.why)
         case GatesWatched():
-            seen = view.gates or GatesView()
-            return replace(view, gates=replace(seen, blocking=event.blocking))
+            checks = view.gates or GatesView()
+            return replace(view, gates=replace(checks, blocking=event.blocking))
         case GatesJudged():
-            if view.paused_by == GATES:  # what they said then is taken back, or accepted
+            if view.paused_by == GATES:  # Keep the result that caused the pause.
                 return view
-            seen = view.gates or GatesView()
-            seen = replace(
-                seen,
+            checks = view.gates or GatesView()
+            checks = replace(
+                checks,
                 verdict=event.verdict,
                 why=event.why,
                 ends=event.ends,
                 failed=event.failed,
-                waived=seen.waived and event.verdict != "pass",
+                waived=checks.waived and event.verdict != "pass",
             )
-            return replace(view, gates=seen)
+            return replace(view, gates=checks)
         case Quarantined():
             return replace(view, quarantined={**view.quarantined, event.node: event.why})
         case Evidence(name=name, data=data) if name == USED_UP:
@@ -414,14 +433,15 @@ def _activities(view: RunView, event: AnyEvent) -> dict[str, Activity]:
 
 
 def _open_again(view: RunView) -> RunView:
-    """Return a run that had stopped and now has an order: whoever takes it up goes on with it."""
+    """Clear the outcome of a stopped run after an operator command, so that a runner continues
+    it."""
     if view.outcome in (*ENDED, WAITING):
         return view
     return replace(view, outcome="", outcome_why="", ended_at=None)
 
 
 def _accepted(gates: GatesView) -> GatesView:
-    """Mark the failed gates as accepted, because a person read them and went on."""
+    """Mark the failed metric checks as accepted, because an operator resumed the run."""
     return replace(
         gates,
         accepted=tuple(dict.fromkeys((*gates.accepted, *gates.failed))),

@@ -1,22 +1,21 @@
-"""The version skew policy: which components may run beside which.
+"""Implements the Kubernetes version skew policy.
 
-Rules (https://kubernetes.io/releases/version-skew-policy/, KEP-4330 for emulation):
+The rules come from https://kubernetes.io/releases/version-skew-policy/ and, for emulation,
+KEP-4330:
 
-  kube-apiserver          all within one minor of each other
-  kube-controller-manager,
-  kube-scheduler,
-  cloud-controller-manager  not newer than the oldest API server, at most one minor older
-  kubelet, kube-proxy     not newer than the oldest API server, at most three minors older than the
-                          newest one; two, when the kubelet or kube-proxy itself is before 1.25
-  kube-proxy              within three minors of the kubelet beside it (two before 1.25)
+- kube-apiserver: all instances are within one minor of each other.
+- kube-controller-manager, kube-scheduler, cloud-controller-manager: not newer than the oldest API
+  server, and at most one minor older.
+- kubelet, kube-proxy: not newer than the oldest API server, and at most three minors older than
+  the newest (two if the component is older than 1.25).
+- kube-proxy: within three minors of the kubelet on its node (two before 1.25).
 
-An API server counts as what it *emulates*: 1.37.0 with `--emulated-version=1.36` serves the APIs
-and features of 1.36, so for this policy it is a 1.36. "Oldest" and "newest" are taken over all API
-servers, because behind a load balancer any component may reach any of them. A kubelet or a
-controller whose kubeconfig names the API server beside it, as kubeadm writes it on control planes,
-reaches that one alone, and is judged by it.
+An API server counts as the version that it *emulates*: 1.37.0 with `--emulated-version=1.36` serves
+the APIs and features of 1.36. "Oldest" and "newest" cover all API servers, because a load balancer
+may route a component to any of them. A kubelet or controller whose kubeconfig points at its local
+API server, as kubeadm configures on control plane nodes, is compared only with that server.
 
-Everything here is pure and works on minors; patch releases never matter to the policy.
+The policy ignores patch releases.
 """
 
 from __future__ import annotations
@@ -51,21 +50,26 @@ def api_range(state: ClusterState) -> tuple[Minor, Minor] | None:
 
 
 def asks_beside(host: str, component: str, state: ClusterState) -> bool:
-    """Return whether the component reaches the API server on its own host, and no other. Where that
-    is a static pod, another port of the same host is taken for a load balancer's."""
-    found, server = state.host(host), state.api_server(host)
-    if found is None or server is None:
+    """Return whether the component connects only to the API server on its own host.
+
+    If that server is a static pod, a different port on the same host is assumed to be a load
+    balancer.
+    """
+    facts, server = state.host(host), state.api_server(host)
+    if facts is None or server is None:
         return False
-    asked, port = host_and_port(found.asks.get(component, ""))
-    name, own_port = host_and_port(server.url)
-    if found.of("kube-apiserver").pod and port != own_port:
+    endpoint, port = host_and_port(facts.asks.get(component, ""))
+    name, server_port = host_and_port(server.url)
+    if facts.of("kube-apiserver").pod and port != server_port:
         return False
-    return asked != "" and asked in (found.address, name)
+    return endpoint != "" and endpoint in (facts.address, name)
 
 
 def _beside(state: ClusterState) -> dict[tuple[str, str], tuple[Minor, Minor] | None]:
-    """Return, for each (host, component) that reaches the API server beside it alone, what that one
-    serves: as oldest and newest, None while it does not answer."""
+    """Return the API version range for each (host, component) that uses only its local API server.
+
+    The range is (oldest, newest), or None while that server does not respond.
+    """
     found: dict[tuple[str, str], tuple[Minor, Minor] | None] = {}
     for server in state.api_servers:
         minor, host = effective(server, state), state.host(server.host)
@@ -76,7 +80,7 @@ def _beside(state: ClusterState) -> dict[tuple[str, str], tuple[Minor, Minor] | 
 
 
 def node_may_lag(component_minor: Minor) -> int:
-    """Return how many minors a kubelet or kube-proxy of this minor may be behind."""
+    """Return how many minors a kubelet or kube-proxy of this version may lag the API server."""
     return NODE_OLDER if component_minor >= WIDE_NODE_SKEW_SINCE else NODE_OLDER_BEFORE_1_25
 
 
@@ -85,30 +89,30 @@ def controller_allowed(minor: Minor, oldest: Minor, newest: Minor) -> bool:
 
 
 def breaches(state: ClusterState) -> tuple[str, ...]:
-    """Return one sentence for each breach of the version skew policy.
+    """Return a message for each violation of the version skew policy.
 
-    Components of unknown version are not judged here; a check of its own reports them.
+    Components with an unknown version are skipped, because a separate check reports them.
     """
     span = api_range(state)
     if span is None:
         return ()
     oldest, newest = span
-    beside = _beside(state)
+    local_ranges = _beside(state)
     found: list[str] = []
     if newest - oldest > API_SERVER_SPREAD:
         found.append(f"API servers span {oldest} to {newest}, but may differ by one minor at most.")
     for controller in state.controllers:
         minor = effective_controller(controller, state)
-        reached = beside.get((controller.host, controller.component), span)
+        reached = local_ranges.get((controller.host, controller.component), span)
         if minor is not None and reached and not controller_allowed(minor, *reached):
             found.append(_controller_sentence(controller, minor, *reached))
-    judged: dict[object, tuple[str, ...]] = {}
-    for node in state.nodes:  # a thousand nodes run two or three versions: judge each pair once
-        reached = beside.get((node.host or node.name, "kubelet"), span)
-        alike = (node.kubelet, node.kube_proxy, reached)
-        if alike not in judged:
-            judged[alike] = _node_sentences(node, {"kubelet": reached, "kube-proxy": span})
-        found.extend(s.format(node=node.name) for s in judged[alike])
+    cache: dict[object, tuple[str, ...]] = {}
+    for node in state.nodes:  # Large clusters have few distinct versions, so cache them.
+        reached = local_ranges.get((node.host or node.name, "kubelet"), span)
+        key = (node.kubelet, node.kube_proxy, reached)
+        if key not in cache:
+            cache[key] = _node_sentences(node, {"kubelet": reached, "kube-proxy": span})
+        found.extend(s.format(node=node.name) for s in cache[key])
     return tuple(found)
 
 
@@ -124,8 +128,11 @@ def _controller_sentence(c: Controller, minor: Minor, oldest: Minor, newest: Min
 def _node_sentences(
     node: Node, reached: Mapping[str, tuple[Minor, Minor] | None]
 ) -> tuple[str, ...]:
-    """Return what is wrong with a node's two versions; "{node}" stands for its name. `reached`: the
-    oldest and the newest API server that each of the two may reach."""
+    """Return the skew violations of a node's kubelet and kube-proxy.
+
+    The messages contain a "{node}" placeholder for the node name. `reached` maps each component to
+    the oldest and newest API server version that it may connect to.
+    """
     found: list[str] = []
     kubelet = minor_of(node.kubelet) if node.kubelet else None
     proxy = minor_of(node.kube_proxy) if node.kube_proxy else None

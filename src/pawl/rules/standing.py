@@ -1,7 +1,7 @@
-"""How a cluster stands, for a person who looks at many: one kind, one sentence.
+"""Summarizes a cluster's upgrade status as a category and a message, for fleet overviews.
 
-It is told from the journal alone, so it costs no cluster a request. The sentence is the one that
-`decide` gave when it last decided, or that it would give now.
+The status comes from the journal alone, so it sends no requests to the cluster. The message is the
+one that `decide` last returned, or would return now.
 """
 
 from __future__ import annotations
@@ -18,14 +18,17 @@ from pawl.rules.run_view import WAITING, RunView, goes_on
 
 Kind = Literal["failed", "stopped", "paused", "approval", "running", "waiting", "idle", "done"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
-"""In the order in which people look at them."""
+"""The status categories, most urgent first."""
 NEEDS_YOU = KINDS[:4]
-"""What goes on only when a person does something."""
+"""The status categories in which a run cannot continue without an operator."""
 
 
 class Standing(msgspec.Struct, frozen=True, kw_only=True):
-    """`asks`: approvals that it waits for. `done` of `steps` steps are done; of a run that is over
-    nobody counts them."""
+    """The upgrade status of one cluster.
+
+    `asks` lists the pending approvals. `done` and `steps` count the completed and the total steps,
+    and are 0 for a run that has ended.
+    """
 
     kind: Kind
     why: str
@@ -36,53 +39,54 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     steps: int = 0
 
 
-NOTHING = Standing(kind="idle", why="Nothing is planned: pawl plan --to VERSION makes a plan.")
+NOTHING = Standing(kind="idle", why="No plan exists. Make one with: pawl plan --to VERSION.")
 
 
 def standing(
     plan: Plan, view: RunView, now: float, policy: PolicyConfig, *, alive: bool
 ) -> Standing:
-    """Return how the cluster stands with this plan and its run, which is not over, and may not have
-    begun. `alive`: whether the process that ran it last still does, or another goes on with it."""
-    asks = approvals.missing(plan, view, policy)
-    kind, why = _told(plan, view, now, policy, asks, alive)
+    """Return the status of a cluster whose plan has not started or has not finished running.
+
+    `alive` is whether a runner process is still working on the run.
+    """
+    pending = approvals.missing(plan, view, policy)
+    kind, why = _told(plan, view, now, policy, pending, alive)
     return Standing(
         kind=kind,
         why=why,
         plan=plan.digest,
         run=view.run,
-        asks=tuple(asks),
+        asks=tuple(pending),
         done=sum(view.step(s.id).done for s in plan.steps),
         steps=len(plan.steps),
     )
 
 
 def over(view: RunView) -> Standing:
-    """Return how a cluster stands after a run that is over: by its end alone, so that its plan and
-    what it did need not be read."""
+    """Return a cluster's status after its run has ended, without loading the plan or its steps."""
     kind: Kind = "done" if view.outcome == "done" else "idle"
     return Standing(kind=kind, why=view.outcome_why, plan=view.plan, run=view.run)
 
 
 def to_accept(run: str) -> str:
-    """Return the command that accepts what speaks against a run that has landed."""
+    """Return the command that accepts the promotion blockers of a completed run."""
     return f"pawl approve {run} --why REASON"
 
 
 def asks_to_accept(plan: str, run: str, why: str) -> Standing:
-    """Return how a cluster stands whose run has landed, and holds others because of this."""
-    why = f"It has landed, and holds others: {why}"
+    """Return the status of a cluster whose completed run blocks other clusters because of `why`."""
+    why = f"The upgrade is complete, but blocks other clusters: {why}"
     return Standing(kind="approval", why=why, plan=plan, run=run, asks=(run,))
 
 
 def cut_off(view: RunView, *, alive: bool) -> str:
-    """Return why a run that is not over goes on only when somebody starts it; "" of any other."""
+    """Return a message if an unfinished run has no runner process, otherwise ""."""
     if alive or not view.run or view.outcome not in ("", WAITING):
         return ""
-    who = f"No pawl on this machine runs it; the last one was {process_of(view.operator)}."
-    how = "It is still to be ended" if view.aborted else "It goes on where the cluster stands"
-    go = goes_on(view.run, "paused" if view.paused else "", aborted=bool(view.aborted))
-    return f"{who} {how}: {go}."
+    problem = f"No local pawl process is running it; the last was {process_of(view.operator)}."
+    hint = "To complete the abort, run" if view.aborted else "To continue, run"
+    command = goes_on(view.run, "paused" if view.paused else "", aborted=bool(view.aborted))
+    return f"{problem} {hint}: {command}."
 
 
 def _told(
@@ -102,11 +106,11 @@ def _told(
         return ("waiting" if held.until else "stopped"), held.why
     if view.outcome and view.outcome != WAITING:
         return "stopped", view.outcome_why
-    return "waiting", f"It may begin now: pawl run {view.run or plan.digest[:12]}."
+    return "waiting", f"Ready to start: pawl run {view.run or plan.digest[:12]}."
 
 
 def _at_work(plan: Plan, view: RunView) -> str:
     if view.waiting:
         return view.waiting
     steps = [plan.step(s) for s in view.running if any(s == known.id for known in plan.steps)]
-    return " ".join(f"{s.id}: {s.why or 'at work.'}" for s in steps) or "Between two steps."
+    return " ".join(f"{s.id}: {s.why or 'in progress.'}" for s in steps) or "Between two steps."

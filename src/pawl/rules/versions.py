@@ -1,4 +1,4 @@
-"""Which version of a component counts when steps are planned."""
+"""Determines the component versions that planning is based on."""
 
 from __future__ import annotations
 
@@ -11,17 +11,23 @@ from pawl.model.version import Version
 def version_of(
     component: str, fact: EtcdMember | ApiServer | Controller | Node, state: ClusterState
 ) -> Version | None:
-    """Return the version that the component reports; of a stopped one, that which a start would
-    run; None where neither is known, or what a node says is no release of Kubernetes. `fact` is
-    the member, server, controller or node of it.
+    """Return a component's version, or None if it is unknown or invalid.
 
-    Of an etcd member whose machine is being rebuilt it is the version in the machine's image."""
+    A running component reports its version. A stopped component counts as the version that it would
+    start with, and an etcd member whose machine is being rebuilt as the version in the machine's
+    image.
+
+    Args:
+        component: The component's name, such as "kubelet".
+        fact: The observed etcd member, API server, controller or node.
+        state: The cluster state.
+    """
     if isinstance(fact, Node):
-        told = fact.kube_proxy if component == "kube-proxy" else fact.kubelet
+        reported = fact.kube_proxy if component == "kube-proxy" else fact.kubelet
     else:
-        told = fact.version
+        reported = fact.version
     host = fact.host or getattr(fact, "name", "")
-    text = told or state.installed(host, component).chosen
+    text = reported or state.installed(host, component).chosen
     if not text and isinstance(fact, EtcdMember) and (machine := state.machine(host)):
         text = machine.versions.get(component, "")
     try:
@@ -32,20 +38,23 @@ def version_of(
 
 
 def apart(what: str, runs: Collection[Version], target: Version) -> str:
-    """Return why `target` is no goal for components that run these versions: some would go up a
-    minor, which has its gates, and some down, which has none. Return "" if it is one."""
+    """Return an error message if `target` lies between the running versions, otherwise "".
+
+    Such a target would upgrade some components by a minor version, which needs a soak and an
+    approval, and downgrade others, which has neither.
+    """
     low, high = min(runs), max(runs)
     if low.minor_line == target.minor_line or not low < target < high:
         return ""
     return (
-        f"{what} run {low} to {high}, and {target} is between them: choose {high} or newer, so "
-        "that none goes back."
+        f"{what} run {low} to {high}, and {target} is between them. Choose {high} or newer, so "
+        "that none is downgraded."
     )
 
 
 def running(state: ClusterState) -> dict[str, tuple[str, ...]]:
-    """Return the versions that run of each component, the oldest first."""
-    told = [
+    """Return the distinct running versions of each component, oldest first."""
+    reported = [
         *(("etcd", m.version) for m in state.members),
         *(("kube-apiserver", a.version) for a in state.api_servers),
         *((c.component, c.version) for c in state.controllers),
@@ -53,6 +62,6 @@ def running(state: ClusterState) -> dict[str, tuple[str, ...]]:
         *(("kube-proxy", n.kube_proxy) for n in state.nodes),
     ]
     found: dict[str, set[str]] = {}
-    for component, version in sorted((c, v) for c, v in told if v):
+    for component, version in sorted((c, v) for c, v in reported if v):
         found.setdefault(component, set()).add(version)
     return {c: tuple(sorted(v, key=Version.parse)) for c, v in found.items()}

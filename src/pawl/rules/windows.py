@@ -1,8 +1,8 @@
-"""Windows and freezes as moments: when may something begin, and until when must it have ended?
+"""Converts maintenance windows and freezes into the time intervals in which changes are allowed.
 
-A window opens and closes by the clock on the wall of its time zone, so one from 22:00 to 06:00 is
-an hour shorter or longer in the two nights in which clocks change. A time that such a change skips
-counts as if the clock had not been changed yet, one that it repeats as its first pass.
+A window opens and closes by the wall clock of its time zone, so a window from 22:00 to 06:00 is an
+hour shorter or longer when daylight saving time changes. A skipped time is interpreted with the
+offset from before the change, and a repeated time as its first occurrence.
 """
 
 from __future__ import annotations
@@ -24,26 +24,28 @@ DAY = 86_400.0
 MONTH = 31 * DAY
 YEAR = 366 * DAY
 AHEAD = 13 * MONTH
-"""How far ahead openings are looked for: windows of a yearly rule are found too."""
+"""How many seconds ahead to search for windows. This is long enough to find yearly windows."""
 _RULE = re.compile(r"FREQ=(YEARLY|MONTHLY|WEEKLY|DAILY)(;[A-Z]+=[-+0-9A-Z,]+)*")
 _NO_INTERVAL = re.compile(r";INTERVAL=(?!0*[1-9]\d*(;|$))")
 _UNTIL = re.compile(r"(?<=;UNTIL=)(\d{8})(T\d{6}Z)?(?=;|$)")
 _LIBRARY = "pip install '.[schedule]'"
 FOREVER = float("inf")
 LAST = datetime(9999, 12, 31, 9, tzinfo=UTC).timestamp()
-"""The last moments have no date in zones where it is the year 10000 by then."""
+"""The latest Unix time that is still before the year 10000 in every time zone."""
 
 
 class Opening(msgspec.Struct, frozen=True, order=True):
-    """A time without a break in which the cluster may be changed (Unix time)."""
+    """A continuous interval, in Unix time, in which the cluster may be changed."""
 
     begin: float
     end: float
 
 
 def openings(schedule: Schedule, now: float) -> tuple[Opening, ...]:
-    """Return the openings that are not over at `now`, the first of them first, as far ahead as
-    `AHEAD`. Without windows one of them may end never (`FOREVER`)."""
+    """Return the current and future open intervals in order, up to `AHEAD` seconds after `now`.
+
+    If the schedule has no windows, the last interval may end at `FOREVER`.
+    """
     found = _from(schedule, now // YEAR)
     first = bisect_right(found, now, key=lambda o: o.end)
     return found[first : bisect_left(found, now + AHEAD, key=lambda o: o.begin)]
@@ -51,8 +53,10 @@ def openings(schedule: Schedule, now: float) -> tuple[Opening, ...]:
 
 @lru_cache(maxsize=4096)
 def _from(schedule: Schedule, year: float) -> tuple[Opening, ...]:
-    """Return the openings that matter in a year, once for all who ask in that one: a campaign asks
-    this of every cluster, and months ahead."""
+    """Return the open intervals that are relevant in a given year.
+
+    The result is cached, because a campaign queries it for every cluster, months in advance.
+    """
     found = [Opening(year * YEAR - MONTH, FOREVER)]
     for windows in filter(None, (schedule.windows, schedule.outer)):
         found = common(found, _together(windows, year))
@@ -63,14 +67,14 @@ def _from(schedule: Schedule, year: float) -> tuple[Opening, ...]:
 
 @lru_cache(maxsize=4096)
 def _together(windows: tuple[Window, ...], year: float) -> Sequence[Opening]:
-    """Return the times in which any of the windows is open; those of a fleet hold all clusters."""
+    """Return the intervals in which any of the windows is open, cached because clusters share
+    them."""
     since, until = year * YEAR, (year + 1) * YEAR + AHEAD
     return _joined(o for w in windows for o in _opened(w, since, until))
 
 
 def common(one: Sequence[Opening], other: Sequence[Opening]) -> list[Opening]:
-    """Return the times that are open in both, of openings in order. Each is looked at once: a year
-    has hundreds."""
+    """Return the intersection of two sorted interval lists, in linear time."""
     found, a, b = list[Opening](), 0, 0
     while a < len(one) and b < len(other):
         begin, end = max(one[a].begin, other[b].begin), min(one[a].end, other[b].end)
@@ -85,82 +89,89 @@ def common(one: Sequence[Opening], other: Sequence[Opening]) -> list[Opening]:
 
 @lru_cache(maxsize=4096)
 def bounds(freeze: Freeze, zone: str) -> tuple[float, float]:
-    """Return begin and end of a freeze (Unix time), in `zone` where it names none. Raises
-    ValueError for what is no time."""
+    """Return the start and end of a freeze in Unix time, using `zone` if the freeze has none.
+
+    Raises:
+        ValueError: The start or end is not a valid date or time.
+    """
     begin, end = datetime.fromisoformat(freeze.begin), datetime.fromisoformat(freeze.until)
-    if is_iso_date(freeze.until) and end.date() < date.max:  # which people write for "for ever"
+    if is_iso_date(freeze.until) and end.date() < date.max:  # 9999-12-31 means "forever".
         end += timedelta(days=1)
     return _moment(begin, freeze.zone or zone), min(_moment(end, freeze.zone or zone), LAST)
 
 
 def mistakes(window: Window) -> Iterator[str]:
-    """Yield what is wrong with a window, each with its remedy."""
-    if wrong := wrong_zone(window.zone):
-        yield wrong
+    """Yield an error message, with a remedy, for each problem in a maintenance window."""
+    if problem := wrong_zone(window.zone):
+        yield problem
         return
     try:
         datetime.fromisoformat(window.first)
     except ValueError:
-        yield f"first: `{window.first}` is no day; write it as 2027-01-31"
+        yield f"first: `{window.first}` is not a date; use the format 2027-01-31"
         return
     rule = _plain(window.rule)
     if not _RULE.fullmatch(rule):
         yield (
-            f"rule: `{window.rule}` is no rule of days; write FREQ=DAILY, WEEKLY, MONTHLY or "
-            "YEARLY first, such as FREQ=WEEKLY;BYDAY=SA,SU;BYHOUR=22"
+            f"rule: `{window.rule}` is not a supported rule; start with FREQ=DAILY, WEEKLY, "
+            "MONTHLY or YEARLY, as in FREQ=WEEKLY;BYDAY=SA,SU;BYHOUR=22"
         )
         return
-    if _NO_INTERVAL.search(rule):  # dateutil would look for its days without end
-        yield f"rule: `{window.rule}`: INTERVAL is a number from 1 on; correct it, or leave it out"
+    if _NO_INTERVAL.search(rule):  # dateutil would loop forever.
+        yield f"rule: `{window.rule}`: INTERVAL must be at least 1; correct or remove it"
         return
     if "COUNT=" in rule and window.first == FIRST_DAY:
-        yield "first: is missing; name the day from which COUNT counts"
+        yield "first: is missing; COUNT needs a start date"
         return
     try:
         happens = _names_a_day(window) and next(_opened(window, 0.0, FOREVER), None)
     except ImportError:
-        yield f"rule: needs the library python-dateutil; type {_LIBRARY} in pawl's checkout"
+        yield f"rule: needs the library python-dateutil; run {_LIBRARY} in pawl's checkout"
     except ValueError as error:
-        yield f"rule: `{window.rule}` cannot be read: {error}; RFC 5545 describes such rules"
+        yield f"rule: `{window.rule}` cannot be parsed: {error}; see RFC 5545 for the syntax"
     else:
         if not happens:
-            yield f"rule: `{window.rule}` never happens; correct its days"
+            yield f"rule: `{window.rule}` never matches a date; correct its days"
 
 
 def freeze_mistakes(freeze: Freeze) -> Iterator[str]:
-    """Yield what is wrong with a freeze, each with its remedy."""
-    if wrong := freeze.zone and wrong_zone(freeze.zone):
-        yield wrong
+    """Yield an error message, with a remedy, for each problem in a freeze."""
+    if problem := freeze.zone and wrong_zone(freeze.zone):
+        yield problem
         return
     try:
         begin, end = bounds(freeze, "UTC")
     except ValueError:
-        yield f"from, until: `{freeze.begin}` to `{freeze.until}`: write 2027-01-31 [18:00]"
+        yield f"from, until: `{freeze.begin}` to `{freeze.until}`: use 2027-01-31 [18:00] as format"
         return
     if end <= begin:
-        yield f"until: `{freeze.until}` is before its beginning, {freeze.begin}; correct one"
+        yield f"until: `{freeze.until}` is before the start, {freeze.begin}; correct one of them"
     if not freeze.reason.strip():
-        yield "reason: is empty; say why, for who waits for its end"
+        yield "reason: is empty; give the reason for the freeze, which waiting runs display"
 
 
 def zone_of(name: str) -> tzinfo:
-    """Return a time zone. UTC needs no database of them, which small systems lack. Raises KeyError,
-    ValueError or OSError for what is none."""
+    """Return the time zone with this name. UTC works without tzdata, which minimal systems lack.
+
+    Raises KeyError, ValueError or OSError if the name is not a known time zone.
+    """
     return UTC if name == "UTC" else ZoneInfo(name)
 
 
 def wrong_zone(zone: str) -> str:
-    """Return why this is no time zone; "" of one."""
+    """Return an error message if the time zone name is invalid, otherwise ""."""
     try:
         zone_of(zone)
     except (KeyError, ValueError, OSError):
-        return f"zone: `{zone}` is no time zone; write it as Europe/Berlin or UTC"
+        return f"zone: `{zone}` is not a time zone; use a name such as Europe/Berlin or UTC"
     return ""
 
 
 def near(at: float, now: float, zone: str) -> str:
-    """Return a moment as people say it who look at a clock: "22:00 CET" on the same day, "Sat 22:00
-    CET" within a week, else as `shown` does."""
+    """Format a Unix time as "22:00 CET" if it is today, or "Sat 22:00 CET" if within a week.
+
+    Other times are formatted in full, as by `shown`.
+    """
     moment, today = (datetime.fromtimestamp(t, zone_of(zone)) for t in (at, now))
     if moment.date() == today.date():
         return moment.strftime("%H:%M %Z")
@@ -168,19 +179,19 @@ def near(at: float, now: float, zone: str) -> str:
 
 
 def shown(at: float, zone: str) -> str:
-    """Return a moment as people say it there: "Sat 2027-01-23 22:00 CET"."""
+    """Format a Unix time in a time zone, as in "Sat 2027-01-23 22:00 CET"."""
     return datetime.fromtimestamp(at, zone_of(zone)).strftime("%a %Y-%m-%d %H:%M %Z")
 
 
 def _opened(window: Window, since: float, until: float) -> Iterator[Opening]:
-    """Yield the times of one window that end after `since` and begin before `until`."""
+    """Yield the occurrences of a window that end after `since` and start before `until`."""
     from dateutil.rrule import rrulestr
 
     rule, first = _recurrence(window)
     lasts = timedelta(seconds=window.lasts)
     past = datetime.fromtimestamp(since, UTC).replace(tzinfo=None) - lasts - timedelta(days=2)
     for begin in rrulestr(rule, dtstart=first):
-        if begin < past:  # in every zone: years of them need no clock
+        if begin < past:  # Past in every zone, so skip the conversion.
             continue
         opens = _moment(begin, window.zone)
         if opens >= until:
@@ -191,13 +202,18 @@ def _opened(window: Window, since: float, until: float) -> Iterator[Opening]:
 
 
 def _plain(rule: str) -> str:
-    """Return a rule without what calendars may write around it."""
+    """Normalize a recurrence rule: remove whitespace and the RRULE: prefix, and use upper case."""
     return "".join(rule.split()).upper().removeprefix("RRULE:")
 
 
 def _recurrence(window: Window) -> tuple[str, datetime]:
-    """Return the rule of a window and the time from which it counts, both on the clock on the wall:
-    calendars end a rule in UTC, or on a day, which is the last one. Raises ValueError."""
+    """Return a window's recurrence rule and start time, both in local wall-clock time.
+
+    Calendars give UNTIL either in UTC or as an inclusive date, and both forms are converted.
+
+    Raises:
+        ValueError: A date is invalid.
+    """
     zone = zone_of(window.zone)
 
     def until(found: re.Match[str]) -> str:
@@ -213,25 +229,25 @@ def _recurrence(window: Window) -> tuple[str, datetime]:
 
 
 def _names_a_day(window: Window) -> bool:
-    """Return whether there are days as the rule describes them.
+    """Return whether the window's recurrence rule matches any date.
 
-    dateutil tries each day until the year 9999 before it says no, which takes 20 s from today on.
-    So it is asked of a year with the same calendar, not long before that one.
+    dateutil tries every day up to the year 9999 before it gives up, which takes 20 s from the
+    present. The search therefore starts in a year shortly before 9999 that has the same calendar.
     """
     from dateutil.rrule import rrulestr
 
     rule, first = _recurrence(window)
-    alike = next(
+    same_calendar = next(
         y
         for y in range(9940, 9968)  # calendars repeat within 28 years
         if isleap(y) == isleap(first.year) and weekday(y, 1, 1) == weekday(first.year, 1, 1)
     )
     rule = re.sub(";UNTIL=[^;]*", "", rule)
-    return next(iter(rrulestr(rule, dtstart=first.replace(year=alike))), None) is not None
+    return next(iter(rrulestr(rule, dtstart=first.replace(year=same_calendar))), None) is not None
 
 
 def _joined(found: Iterable[Opening]) -> list[Opening]:
-    """Return openings in order, those that touch each other as one."""
+    """Return the intervals in order, merging those that touch or overlap."""
     joined: list[Opening] = []
     for each in sorted(found):
         if joined and each.begin <= joined[-1].end:
@@ -242,7 +258,7 @@ def _joined(found: Iterable[Opening]) -> list[Opening]:
 
 
 def _without(found: Iterable[Opening], begin: float, end: float) -> Iterator[Opening]:
-    """Yield what is left of openings when the time from `begin` to `end` is taken out."""
+    """Yield the parts of the intervals that are outside the range from `begin` to `end`."""
     for each in found:
         for left in (
             Opening(each.begin, min(each.end, begin)),
@@ -253,5 +269,5 @@ def _without(found: Iterable[Opening], begin: float, end: float) -> Iterator[Ope
 
 
 def _moment(wall: datetime, zone: str) -> float:
-    """Return the Unix time of a clock in `zone`, unless the time itself says how far from UTC."""
+    """Convert a wall-clock time to Unix time, using `zone` unless the time has a UTC offset."""
     return (wall if wall.tzinfo else wall.replace(tzinfo=zone_of(zone))).timestamp()

@@ -73,15 +73,15 @@ def _why(server: Installed, balancer: LoadBalancerConfig | None) -> tuple[str, s
         )
     if balancer and balancer.detects_shutdown and delay < needed:
         return (
-            f"stops {configured} after SIGTERM, but the load balancer needs {needed} s to detect the "
-            "shutdown. New connections are refused in between.",
+            f"stops {configured} after SIGTERM, but the load balancer needs {needed} s to detect "
+            "the shutdown. New connections are refused in between.",
             f"Set {recommended}, or correct load_balancer.detection_time.",
         )
     if delay + graceful_stop.ENDING > grace_period:
         grace = graceful_stop.grace_for(delay)
         return (
-            f"is killed {grace_period:g} s after SIGTERM, but its shutdown delay alone is {configured}, so "
-            "in-flight requests are interrupted.",
+            f"is killed {grace_period:g} s after SIGTERM, but its shutdown delay alone is "
+            f"{configured}, so in-flight requests are interrupted.",
             f"{BY_PLAN} (terminationGracePeriodSeconds: {grace})."
             if server.grace is None
             else f"Set terminationGracePeriodSeconds: {grace} in its manifest.",

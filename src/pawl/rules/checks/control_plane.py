@@ -1,4 +1,4 @@
-"""Risks of the API servers, controllers and the load balancer before them."""
+"""Checks of the API servers, the controllers, and the API load balancer."""
 
 from __future__ import annotations
 
@@ -26,47 +26,47 @@ def _etcd_goes_first(facts: Facts) -> bool:
 
 @check(
     C001="an API server is not ready",
-    C008="a control-plane component was left stopped by an interrupted step",
+    C008="an interrupted step left a control plane component stopped",
 )
 def servers_ready(facts: Facts) -> Iterator[Finding]:
-    """Find API servers that are not ready.
+    """Report API servers that are not ready.
 
-    The plan itself puts back a server that an interrupted step left out, but only if it begins with
-    the control plane: a step of etcd or of a node would wait for the server forever.
+    A plan can restore a server that an interrupted step left out of service, but only if the plan
+    starts with the control plane. An etcd or node step would wait for that server forever.
     """
-    before = _etcd_goes_first(facts) or not facts.touches_control_plane
+    blocks = _etcd_goes_first(facts) or not facts.touches_control_plane
     for a in facts.state.api_servers:
         if interrupted.server(a, facts.state):
             yield finding(
                 "C008",
                 f"API server {a.host}",
                 interrupted.NEEDED
-                if before
-                else "was taken out of service in the middle of an upgrade.",
-                interrupted.END_FIRST if before else "Nothing to do: the plan finishes it first.",
-                warn=not before,
+                if blocks
+                else "was left out of service by an interrupted upgrade step.",
+                interrupted.END_FIRST if blocks else interrupted.RESUMED_BY_PLAN,
+                warn=not blocks,
             )
         elif not a.ready or a.version is None:
-            bad = ", ".join(c.name for c in a.checks if not c.ok)
+            failing = ", ".join(c.name for c in a.checks if not c.ok)
             yield finding(
                 "C001",
                 f"API server {a.host}",
-                f"is not ready{f' ({bad})' if bad else ''}.",
-                f"Look at {facts.state.installed(a.host, 'kube-apiserver').log_hint} on {a.host} "
-                "and bring it back first.",
+                f"is not ready{f' ({failing})' if failing else ''}.",
+                f"Check {facts.state.installed(a.host, 'kube-apiserver').log_hint} on {a.host}, "
+                "and repair the API server before upgrading.",
             )
 
 
 @check(
     C002="too few API servers are in the load balancer",
     C003="there is a single API server",
-    C009="no load balancer is known",
+    C009="no load balancer is configured",
 )
 def balanced(facts: Facts) -> Iterator[Finding]:
-    """Find too few API servers in the load balancer to take one out.
+    """Report a load balancer with too few API servers to take one out of service.
 
-    While one is out, `limits.min_api_servers` others must serve. Replacing a machine adds the new
-    one first, so it needs one less.
+    While one server is out, `limits.min_api_servers` others must keep serving. The replace strategy
+    adds the new machine first, so it needs one server fewer.
     """
     state = facts.state
     if not facts.touches_control_plane:
@@ -77,8 +77,8 @@ def balanced(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "C003",
             "control plane",
-            "has a single API server: its restart is an outage of the API of some seconds.",
-            "Announce it; workloads keep running meanwhile.",
+            "has a single API server, so its restart causes a few seconds of API downtime.",
+            "Announce the downtime. Workloads keep running.",
             warn=True,
         )
         return
@@ -87,15 +87,15 @@ def balanced(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "C009",
                 "control plane",
-                f"has {len(servers)} API servers and no load balancer that pawl knows.",
-                "Set load_balancer in pawl.yaml, so that servers leave it before they stop: `kind: "
-                "health` for one that only asks /readyz.",
+                f"has {len(servers)} API servers, but no load balancer is configured.",
+                "Set load_balancer in pawl.yaml, so that servers are drained before they stop. Use "
+                "`kind: health` for a load balancer that only polls /readyz.",
                 warn=True,
             )
         return
     serving = [a.host for a in servers if state.in_balancer(a.host) or interrupted.server(a, state)]
-    left = facts.config.policy.limits.min_api_servers
-    if left == len(servers) == len(serving) == 2 and not replacing:
+    minimum = facts.config.policy.limits.min_api_servers
+    if minimum == len(servers) == len(serving) == 2 and not replacing:
         yield finding(
             "C002",
             "load balancer",
@@ -104,7 +104,7 @@ def balanced(facts: Facts) -> Iterator[Finding]:
             warn=True,
         )
         return
-    needed = left if replacing else left + 1
+    needed = minimum if replacing else minimum + 1
     if replacing and len(servers) == 1:
         needed = 1
     drained = [b.host for b in state.balancer if b.admin != "ready" and b.host not in serving]
@@ -112,38 +112,38 @@ def balanced(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "C002",
             "load balancer",
-            f"has {len(serving)} API servers in service ({', '.join(serving) or 'none'}); while "
-            f"one is out, {left} must be left.",
-            f"Put {', '.join(drained)} back. Where a run was cut off there, pawl run or pawl abort "
-            "does that."
+            f"has {len(serving)} API servers in service ({', '.join(serving) or 'none'}), but "
+            f"{minimum} must remain while one restarts.",
+            f"Re-enable {', '.join(drained)} in the load balancer. If an interrupted run drained "
+            "it, use `pawl run` or `pawl abort`."
             if drained
-            else "Bring more in, use --strategy control-plane=replace, or lower "
+            else "Add API servers, use --strategy control-plane=replace, or lower "
             "policy.limits.min_api_servers.",
         )
 
 
-@check(C004="the version skew policy is breached already")
+@check(C004="the cluster already violates the version skew policy")
 def skew_now(facts: Facts) -> Iterator[Finding]:
-    """Find breaches of the version skew policy.
+    """Report existing violations of the version skew policy.
 
-    One that the plan ends only warns: where somebody has left an upgrade half done, to finish it is
-    the way out.
+    If the plan resolves all violations, they are only warnings, because completing a partial
+    upgrade is the fix.
     """
-    ends = not skew.breaches(_upgraded(facts))
-    for breach in skew.breaches(facts.state):
+    resolved = not skew.breaches(_upgraded(facts))
+    for violation in skew.breaches(facts.state):
         yield finding(
             "C004",
             "version skew",
-            breach,
-            "None needed: it ends with this plan."
-            if ends
-            else "Bring it within https://kubernetes.io/releases/version-skew-policy/ first.",
-            warn=ends,
+            violation,
+            "No action is required: this plan resolves the violation."
+            if resolved
+            else "Resolve it first. See https://kubernetes.io/releases/version-skew-policy/.",
+            warn=resolved,
         )
 
 
 def _upgraded(facts: Facts) -> ClusterState:
-    """Return the cluster with the versions that the plan is to bring about."""
+    """Return the cluster state with the versions that it will run after the upgrade."""
     state, target = facts.state, facts.target.kubernetes
     if facts.touches_control_plane:
         minor = str(Version.parse(target).minor_line)
@@ -186,11 +186,11 @@ def two_step(facts: Facts) -> Iterator[Finding]:
     )
 
 
-@check(C015="alpha features are on while an old minor shall be emulated")
+@check(C015="alpha features are enabled during version emulation")
 def alpha(facts: Facts) -> Iterator[Finding]:
-    """Find alpha APIs and gates that are on beside an emulated version.
+    """Report alpha APIs and feature gates that would be enabled with `--emulated-version`.
 
-    Upstream calls that "unsupported, proceed at your own risk" (apiserver `api_enablement.go`,
+    Upstream calls this "unsupported, proceed at your own risk" (apiserver `api_enablement.go`,
     component-base `compatibility/registry.go`).
     """
     if not facts.touches_control_plane or not facts.target.two_step:
@@ -203,100 +203,104 @@ def alpha(facts: Facts) -> Iterator[Finding]:
         in_use = facts.state.installed(a.host, "kube-apiserver").flags
         served = (flags.value_of(in_use, "--runtime-config") or "").split(",")
         gates = (flags.value_of(in_use, "--feature-gates") or "").split(",")
-        on = [w for w in served if "alpha" in w and not w.endswith(("=false", "=0"))]
-        on += [g for g in gates if g.split(":")[-1] == "AllAlpha=true"]
-        if on:
+        enabled = [w for w in served if "alpha" in w and not w.endswith(("=false", "=0"))]
+        enabled += [g for g in gates if g.split(":")[-1] == "AllAlpha=true"]
+        if enabled:
             yield finding(
                 "C015",
                 f"API server {a.host}",
-                f"has {', '.join(on)} on, which upstream does not support with an emulated "
-                "version.",
-                "Switch it off until the finish, or accept it.",
+                f"enables {', '.join(enabled)}, which Kubernetes does not support together with "
+                "--emulated-version.",
+                "Disable the alpha features until the upgrade is finalized, or accept the risk.",
                 warn=True,
                 where=facts.flags_at(a.host, "kube-apiserver"),
             )
 
 
-@check(C021="flags in use cannot be written back")
+@check(C021="a flag cannot be rewritten safely")
 def writable(facts: Facts) -> Iterator[Finding]:
-    """Find flags of units that systemd would split or expand, where pawl has to write them anew:
-    `--emulated-version` comes and goes beside them."""
+    """Report flags that systemd would split or expand when pawl rewrites a unit's flags.
+
+    pawl rewrites the flags to add and remove `--emulated-version`.
+    """
     span = skew.api_range(facts.state)
     if not facts.touches_control_plane or span is None:
         return
     minor = Version.parse(facts.target.kubernetes).minor_line
     emulates = facts.target.two_step and minor > max(span[0], EMULATION_FLOOR)
-    replaces = facts.target.control_plane_strategy == "replace"  # controllers emulate there too
+    replaces = facts.target.control_plane_strategy == "replace"  # Controllers then emulate too.
     for server in facts.state.api_servers:
         for component in ("kube-apiserver", *(CONTROLLERS if replaces else ())):
-            it = facts.state.installed(server.host, component)
-            odd = next((f for f in it.flags if not flags.plain(f)), "")
-            if odd and not it.pod and (emulates or flags.emulated_minor(it.flags)):
+            installed = facts.state.installed(server.host, component)
+            unsafe = next((f for f in installed.flags if not flags.plain(f)), "")
+            if unsafe and not installed.pod and (emulates or flags.emulated_minor(installed.flags)):
                 yield finding(
                     "C021",
                     f"{component} on {server.host}",
-                    f"has the flag {odd!r}: systemd would split or expand it where pawl writes it "
-                    f"anew, beside {flags.EMULATED_VERSION}.",
-                    "Put this setting into a configuration file, or use --single-step, which "
-                    "writes no flags and gives up the way back.",
+                    f"has the flag {unsafe!r}, which systemd would split or expand when pawl "
+                    f"rewrites the flags to set {flags.EMULATED_VERSION}.",
+                    "Move the setting to a configuration file, or use --single-step, which "
+                    "changes no flags but has no safe rollback.",
                     where=facts.flags_at(server.host, component),
                 )
 
 
-@check(C007="a controller is not well")
+@check(C007="a controller is unhealthy")
 def controllers(facts: Facts) -> Iterator[Finding]:
     for c in facts.state.controllers:
-        subject, it = f"{c.component} on {c.host}", facts.state.installed(c.host, c.component)
+        subject = f"{c.component} on {c.host}"
+        installed = facts.state.installed(c.host, c.component)
         if interrupted.controller(c, facts.state):
             yield finding(
                 "C008",
                 subject,
-                "was stopped in the middle of an upgrade.",
-                "Nothing to do: the plan finishes it first.",
+                "was left stopped by an interrupted upgrade step.",
+                interrupted.RESUMED_BY_PLAN,
                 warn=True,
             )
-        elif c.healthy and it.pod and not it.chosen:
-            continue  # H018 says why there is no version
+        elif c.healthy and installed.pod and not installed.chosen:
+            continue  # H018 reports why the version is unknown.
         elif not c.healthy or c.version is None:
             yield finding(
                 "C007",
                 subject,
-                "is not healthy." if not c.healthy else "does not tell its version.",
-                f"Look at {it.log_hint} on {c.host}.",
+                "is not healthy." if not c.healthy else "does not report its version.",
+                f"Check {installed.log_hint} on {c.host}.",
             )
 
 
-@check(C010="a binary of the target refuses what is in use")
+@check(C010="a target binary rejects the current configuration")
 def complaints(facts: Facts) -> Iterator[Finding]:
-    """Find flags in use that the target's own binary refused when it was asked."""
+    """Report flags that the target version's binary rejected in a trial run."""
     for c in facts.complaints:
         yield finding(
             "C010",
             f"{c.component} on {c.host}",
-            f"{c.component} {c.version} refuses the flags in use: {c.complaint}",
-            "Correct the file on the host; the running version must accept it too.",
+            f"{c.component} {c.version} rejects the current flags: {c.complaint}",
+            "Correct the file on the host, in a way that the running version also accepts.",
             where=c.where,
         )
 
 
-@check(C011="API servers know one etcd endpoint only")
+@check(C011="an API server has only one etcd endpoint")
 def endpoints(facts: Facts) -> Iterator[Finding]:
-    """Find API servers that know a single etcd member and are not ready while it restarts.
+    """Report API servers that use a single etcd member and become unready when it restarts.
 
-    If that member runs on the same machine, as kubeadm sets it up, the step takes both out of
-    service together, and there is nothing to report.
+    A member on the same host, as kubeadm configures it, is not reported, because the upgrade step
+    takes both out of service together.
     """
     if not facts.touches_etcd or len(facts.state.voters) < 2:
         return
     for a in facts.state.api_servers:
         in_use = facts.state.installed(a.host, "kube-apiserver").flags
-        said = flags.value_of(in_use, "--etcd-servers")
-        beside = facts.state.member(a.host)
-        if said and "," not in said and not (beside and stacked.asks_only(beside, facts.state)):
+        servers = flags.value_of(in_use, "--etcd-servers")
+        local = facts.state.member(a.host)
+        if servers and "," not in servers and not (local and stacked.asks_only(local, facts.state)):
             yield finding(
                 "C011",
                 f"API server {a.host}",
-                f"knows one etcd endpoint only ({said}), and is not ready while that restarts.",
+                f"has only one etcd endpoint ({servers}), so it is unready when that member "
+                "restarts.",
                 "List all members in --etcd-servers.",
                 warn=True,
                 where=facts.flags_at(a.host, "kube-apiserver"),
@@ -304,45 +308,48 @@ def endpoints(facts: Facts) -> Iterator[Finding]:
 
 
 @check(
-    C017="a kubelet reaches the API by one API server alone",
-    C018="users reach the API by one API server alone",
+    C017="a kubelet connects directly to a single API server",
+    C018="clients connect directly to a single API server",
 )
 def direct(facts: Facts) -> Iterator[Finding]:
-    """Nobody moves such a client to another server while that one is worked on. A control plane's
-    own kubelet asks the API server beside it, as kubeadm wants it (kubernetes#127316)."""
+    """Report clients that bypass the load balancer and so cannot fail over during a restart.
+
+    A control plane node's kubelet is exempt, because kubeadm points it at the local API server by
+    design (kubernetes#127316).
+    """
     servers = {h.address: h.name for h in facts.state.hosts if facts.state.api_server(h.name)}
     if not facts.touches_control_plane or len(servers) < 2:
         return
     for host in facts.state.hosts:
-        named = servers.get(host_and_port(host.asks.get("kubelet", ""))[0], host.name)
-        if named != host.name:
+        server = servers.get(host_and_port(host.asks.get("kubelet", ""))[0], host.name)
+        if server != host.name:
             file = flags.value_of(host.of("kubelet").flags, "--kubeconfig")
             yield finding(
                 "C017",
                 f"kubelet on {host.name}",
-                f"asks the API server on {named} alone: while that is worked on, no pod starts on "
-                f"{host.name}, and its node may become NotReady.",
-                "Name the load balancer as `server` in its kubeconfig, and restart it.",
+                f"connects directly to the API server on {server}. While that server restarts, no "
+                f"pods can start on {host.name}, and the node may become NotReady.",
+                "Set `server` in its kubeconfig to the load balancer, and restart the kubelet.",
                 warn=True,
                 where=f"{host.name}:{file or '/etc/kubernetes/kubelet.conf'}",
             )
-    if alone := servers.get(host_and_port(facts.config.api.endpoint)[0], ""):
+    if endpoint_host := servers.get(host_and_port(facts.config.api.endpoint)[0], ""):
         yield finding(
             "C018",
             "api.endpoint",
-            f"is the API server on {alone} itself: whoever connects there waits while that is "
-            "worked on.",
-            "Put a load balancer before the API servers, or tell its users.",
+            f"points directly at the API server on {endpoint_host}, so clients must wait while "
+            "that server restarts.",
+            "Put a load balancer in front of the API servers, or announce the downtime.",
             warn=True,
         )
 
 
-@check(C020="several manifests describe one static pod")
+@check(C020="several manifests define the same static pod")
 def manifests(facts: Facts) -> Iterator[Finding]:
-    """Find copies of a manifest beside it.
+    """Report duplicate manifests in the kubelet's static pod directory.
 
-    The kubelet runs the first of them by name, and the next one as soon as that is away: pawl could
-    not end the pod, and a control plane of long ago would start.
+    The kubelet runs the first manifest by name, and the next as soon as the first is removed. pawl
+    could not stop the pod, and an outdated control plane component would start instead.
     """
     balancer = facts.config.load_balancer
     mover = balancer.mover if balancer else ""
@@ -352,17 +359,19 @@ def manifests(facts: Facts) -> Iterator[Finding]:
                 yield finding(
                     "C020",
                     f"{pod} on {host.name}",
-                    f"stands in {' and '.join(files)}: the kubelet runs one of them, and another "
-                    "one as soon as that is taken away.",
-                    "Move the copies out of that directory: the kubelet reads every file there "
-                    "whose name does not begin with a dot.",
+                    f"is defined in {' and '.join(files)}. The kubelet runs one of these "
+                    "manifests, and starts another as soon as pawl removes that one.",
+                    "Move the copies out of the directory. The kubelet reads every file in it "
+                    "whose name does not start with a dot.",
                 )
 
 
-@check(C019="static pods run in another runtime than containerd or CRI-O")
+@check(C019="static pods use a runtime other than containerd or CRI-O")
 def runtimes(facts: Facts) -> Iterator[Finding]:
-    """Find static pods whose images pawl cannot compare with the plan before they run
-    (adapters/hosts/extract.sh)."""
+    """Report static pods whose images pawl cannot verify against the plan before they start.
+
+    Verification uses adapters/hosts/extract.sh, which supports only containerd and CRI-O.
+    """
     if not facts.touches_control_plane and not facts.touches_etcd:
         return
     for node in facts.state.nodes:
@@ -371,9 +380,9 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "C019",
                 f"node {node.name}",
-                f"runs its static pods in {node.runtime.replace('://', ' ')}: pawl can look into "
-                "images of containerd and CRI-O alone, so it would not know what it starts.",
-                "Use `kubeadm upgrade` there; pawl scan, lint and inventory help all the same.",
+                f"runs its static pods in {node.runtime.replace('://', ' ')}. pawl can inspect "
+                "images only in containerd and CRI-O, so it could not verify the new images.",
+                "Upgrade with `kubeadm upgrade`. You can still use pawl scan, lint and inventory.",
             )
 
 
@@ -393,7 +402,7 @@ def haproxy_rewrite(facts: Facts) -> Iterator[Finding]:
         )
 
 
-@check(C013="control-plane machines cannot be replaced")
+@check(C013="control plane machines cannot be replaced")
 def replaceable(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_control_plane or facts.target.control_plane_strategy != "replace":
         return
@@ -401,17 +410,17 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "C013",
             "control plane",
-            "machines shall be replaced, but pawl.yaml names no provider that adds and removes "
-            "machines.",
+            "machines cannot be replaced, because pawl.yaml configures no provider that can create "
+            "and delete machines.",
             "Set machines.provider, or use --strategy control-plane=in-place.",
         )
     if any(m.fixed for m in facts.state.balancer):
         yield finding(
             "C013",
             "load balancer",
-            "is an HAProxy that takes no new server while it runs: it is older than 2.6, or its "
-            "backend balances by a static algorithm (static-rr, or a hash that is map-based).",
-            "Upgrade HAProxy, set `balance leastconn` or `hash-type consistent` there, or use "
+            "is an HAProxy that cannot add servers at runtime: it is older than 2.6, or its "
+            "backend uses a static algorithm (static-rr or a map-based hash).",
+            "Upgrade HAProxy, configure `balance leastconn` or `hash-type consistent`, or use "
             "--strategy control-plane=in-place.",
         )
     kubelets = {n.host or n.name for n in facts.state.nodes}
@@ -422,7 +431,7 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "C013",
                 f"host {host.name}",
-                "carries an etcd member: replacing it would take that with it.",
+                "also runs an etcd member, which would be lost if the machine were replaced.",
                 "Use --strategy control-plane=in-place.",
             )
         if host.name in kubelets:
@@ -435,19 +444,19 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(C014="kubectl on a host is too far from the target")
+@check(C014="kubectl on a host is outside the supported version skew")
 def kubectl(facts: Facts) -> Iterator[Finding]:
-    """Find kubectl binaries more than one minor away from the API server (skew policy)."""
+    """Report kubectl binaries that are more than one minor from the target (skew policy)."""
     if not facts.touches_control_plane:
         return
     target = Version.parse(facts.target.kubernetes).minor_line
     for host in facts.state.hosts:
-        at = minor_of(host.of("kubectl").chosen)
-        if at is not None and abs(target - at) > 1:
+        minor = minor_of(host.of("kubectl").chosen)
+        if minor is not None and abs(target - minor) > 1:
             yield finding(
                 "C014",
                 f"kubectl on {host.name}",
-                f"is {at}, more than one minor away from {target}.",
+                f"is {minor}, more than one minor away from {target}.",
                 f"Install kubectl {target}.",
                 warn=True,
             )

@@ -1,7 +1,7 @@
-"""What a minor on the way asks of the machines: container runtime, cgroups, kernel, providers.
+"""Checks of the target's host requirements: container runtime, cgroups, kernel, cloud provider.
 
-The rows and their sources are the table `demands` of `pawl.compat.knowledge`. A demand without
-which a component does not start refuses the plan; one that ends support only warns.
+The requirements and their sources are in the `demands` table of `pawl.compat.knowledge`. An unmet
+requirement is a blocker if a component would not start, and a warning if it only ends support.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from pawl.rules.checks.in_use import judged, target_minor
 _RUNTIME = re.compile(r"^(?P<name>[\w-]+)(?:://| )v?(?P<version>\d+\.\d+(?:\.\d+)?)")
 
 
-@check(U008="the container runtime is older than a minor on the way asks for")
+@check(U008="the container runtime is too old for the target")
 def runtimes(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target or facts.evidence is None:
@@ -43,9 +43,8 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
                 yield finding(
                     "U008",
                     subject,
-                    "is reached through dockershim, which 1.24 has removed: the kubelet does not "
-                    "start.",
-                    "Move the node to containerd or CRI-O first, or put cri-dockerd beside it.",
+                    "uses dockershim, which was removed in 1.24, so the kubelet would not start.",
+                    "Migrate the node to containerd or CRI-O first, or install cri-dockerd.",
                     minor=str(DOCKERSHIM_REMOVED),
                     where=node.name,
                 )
@@ -57,7 +56,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "U008",
                 subject,
-                "speaks no CRI v1, without which a kubelet of 1.26 does not register its node.",
+                "does not support CRI v1, which a 1.26 kubelet needs to register its node.",
                 "Upgrade containerd to 1.6 or newer first.",
                 minor=str(CRI_V1_REQUIRED_SINCE),
                 where=node.name,
@@ -66,8 +65,8 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "U008",
                 subject,
-                f"is older than {unmet.minor} is supported with ({unmet.value}: {unmet.demand}).",
-                f"Upgrade it before or soon after; source: {unmet.source}.",
+                f"is older than Kubernetes {unmet.minor} supports ({unmet.value}: {unmet.demand}).",
+                f"Upgrade the runtime before or soon after this upgrade. See {unmet.source}.",
                 minor=unmet.minor,
                 where=node.name,
                 warn=True,
@@ -75,7 +74,7 @@ def runtimes(facts: Facts) -> Iterator[Finding]:
 
 
 def _nodes(facts: Facts) -> Iterator[Node]:
-    """Yield the nodes whose kubelet the plan takes to a new minor."""
+    """Yield the nodes whose kubelet the plan upgrades."""
     for node in facts.state.nodes if facts.touches_nodes else ():
         if facts.target.pool in ("", facts.state.pool_of(node)):
             yield node
@@ -84,35 +83,36 @@ def _nodes(facts: Facts) -> Iterator[Node]:
 def _unmet(
     facts: Facts, name: str, version: tuple[int, ...], kubelet: str, target: str
 ) -> Demand | None:
-    """Return the requirement that the version fails, or None.
+    """Return a requirement that the runtime version does not meet, or None.
 
-    That is the first one after the kubelet's own minor, else the newest of those that fail already.
+    Prefer the first requirement introduced after the kubelet's current minor. Otherwise return the
+    newest requirement that is already unmet.
     """
     rows = [
         row
         for row in sorted(facts.knowledge.demands, key=lambda r: key(r.minor))
         if row.on == name and key(row.minor) <= key(target) and not _meets(version, row.value)
     ]
-    now = _numbers(kubelet)[:2]
-    ahead = [row for row in rows if key(row.minor) > now]
+    current = _numbers(kubelet)[:2]
+    ahead = [row for row in rows if key(row.minor) > current]
     return ahead[0] if ahead else rows[-1] if rows else None
 
 
 def _meets(version: tuple[int, ...], value: str) -> bool:
     """Return whether a version meets a requirement such as "2.2.0+, 1.7.28+".
 
-    It must reach the floor of its own minor line, or be newer than all lines named.
+    The version must reach the minimum listed for its own minor, or be newer than all listed minors.
     """
     floors = [_numbers(word.strip().rstrip("+")) for word in value.split(",")]
-    own = [f for f in floors if f[:2] == version[:2]]
-    return version >= own[0] if own else version[:2] > max(f[:2] for f in floors)
+    same_minor = [f for f in floors if f[:2] == version[:2]]
+    return version >= same_minor[0] if same_minor else version[:2] > max(f[:2] for f in floors)
 
 
 def _numbers(text: str) -> tuple[int, ...]:
     return tuple(int(n) for n in re.findall(r"\d{1,9}", text)[:3])
 
 
-@check(U009="the kubelet will refuse cgroup v1")
+@check(U009="the kubelet will reject cgroup v1")
 def cgroups(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target or Minor.parse(target) < CGROUP_V1_REJECTED_SINCE:
@@ -126,8 +126,8 @@ def cgroups(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "U009",
                 f"kubelet on {use.host}",
-                "runs on cgroup v1, which is deprecated; failCgroupV1: false still lets it start.",
-                "Move the node to cgroup v2 in one of the next upgrades.",
+                "runs on the deprecated cgroup v1, which failCgroupV1: false still allows.",
+                "Migrate the node to cgroup v2 during one of the next upgrades.",
                 where=where,
                 warn=True,
             )
@@ -135,7 +135,7 @@ def cgroups(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "U009",
                 f"kubelet on {use.host}",
-                f"runs on cgroup v1, which a kubelet of {CGROUP_V1_REJECTED_SINCE} refuses by "
+                f"runs on cgroup v1, which a {CGROUP_V1_REJECTED_SINCE} kubelet rejects by "
                 "default.",
                 "Boot the host with cgroup v2, or set failCgroupV1: false in its configuration.",
                 minor=str(CGROUP_V1_REJECTED_SINCE),
@@ -151,9 +151,9 @@ def _allows_v1(use: HostUse) -> tuple[bool, str]:
     allowed, where = False, use.host
     for document in use.config("kubelet"):
         where = place(use.host, document.path, document.line) if where == use.host else where
-        if said := document.setting("failCgroupV1"):
-            allowed = said.value.lower() == "false"
-            where = place(use.host, document.path, said.line)
+        if setting := document.setting("failCgroupV1"):
+            allowed = setting.value.lower() == "false"
+            where = place(use.host, document.path, setting.line)
     for flag in use.of("kubelet"):
         if flag.name == "fail-cgroupv1":
             allowed = flag.value.lower() == "false"
@@ -161,9 +161,9 @@ def _allows_v1(use: HostUse) -> tuple[bool, str]:
     return allowed, where
 
 
-@check(U010="the kernel is older than a feature in use asks for")
+@check(U010="the kernel is too old for an enabled feature")
 def kernels(facts: Facts) -> Iterator[Finding]:
-    """Find kernels older than a feature needs that is switched on."""
+    """Report kernels that are older than an enabled Kubernetes feature requires."""
     target = target_minor(facts)
     if not target:
         return
@@ -179,9 +179,9 @@ def kernels(facts: Facts) -> Iterator[Finding]:
                 yield finding(
                     "U010",
                     f"kernel {host.kernel if host else ''} on {use.host}",
-                    f"is older than {row.value}, which {component} wants for what is switched on "
+                    f"is older than {row.value}, which {component} requires for an enabled feature "
                     f"({row.demand}).",
-                    "Upgrade the kernel, or switch the feature off.",
+                    "Upgrade the kernel, or disable the feature.",
                     minor=row.minor,
                     where=where,
                     warn=True,
@@ -189,7 +189,7 @@ def kernels(facts: Facts) -> Iterator[Finding]:
 
 
 def _wants(use: HostUse, component: str, demand: str) -> str:
-    """Return where a feature that needs a newer kernel is switched on; "" if it is off."""
+    """Return the file location that enables a kernel-dependent feature, or "" if it is off."""
     if demand == "nftables kube proxy" and component == "kube-proxy":
         for flag in use.of(component):
             if flag.name == "proxy-mode" and flag.value == "nftables":
@@ -203,26 +203,26 @@ def _wants(use: HostUse, component: str, demand: str) -> str:
     return ""
 
 
-@check(U011="a flag in use names a cloud provider that is removed on the way")
+@check(U011="a flag uses a cloud provider that the upgrade removes")
 def providers(facts: Facts) -> Iterator[Finding]:
     target = target_minor(facts)
     if not target:
         return
-    gone = {
+    removed = {
         row.name: row
         for row in facts.knowledge.in_tree
         if row.what == "cloud provider" and key(row.removed) <= key(target)
     }
     for use, component in judged(facts):
         for flag in use.of(component):
-            row = gone.get(flag.value) if flag.name == "cloud-provider" else None
+            row = removed.get(flag.value) if flag.name == "cloud-provider" else None
             if row is not None:
                 yield finding(
                     "U011",
                     f"{component} on {use.host}",
-                    f"--cloud-provider={row.name} names an in-tree provider that {row.removed} has "
-                    "removed: the component does not start.",
-                    "Move to the external cloud controller (--cloud-provider=external) first.",
+                    f"--cloud-provider={row.name} is an in-tree provider that was removed in "
+                    f"{row.removed}, so the component would not start.",
+                    "Migrate to an external cloud controller (--cloud-provider=external) first.",
                     minor=row.removed,
                     where=place(use.host, flag.path, flag.line),
                 )

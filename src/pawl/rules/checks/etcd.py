@@ -1,4 +1,4 @@
-"""Risks of etcd: what must be well before a member may stop, and what a target binary refuses."""
+"""Checks of etcd's health, and of its configuration's compatibility with the target version."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from pawl.rules import etcd, interrupted, quorum
 from pawl.rules.checks.facts import Facts, check
 
 DEFAULT_QUOTA = 2 * 1024**3
-"""etcd's `--quota-backend-bytes` when it is 0 or absent (etcd docs, system limits); less than
-0 is no quota (etcd, server/storage/quota.go)."""
+"""The quota in bytes if `--quota-backend-bytes` is 0 or unset (etcd docs, system limits). A
+negative value disables the quota (etcd, server/storage/quota.go)."""
 
 
 def _version(member: EtcdMember) -> Version | None:
@@ -30,11 +30,11 @@ def _on(member: EtcdMember) -> str:
 
 @check(
     E001="an etcd member is down",
-    E002="an etcd member's version is not known",
-    E019="an etcd member was left stopped by an interrupted step",
+    E002="an etcd member's version is unknown",
+    E019="an interrupted step left an etcd member stopped",
 )
 def members_up(facts: Facts) -> Iterator[Finding]:
-    """Find etcd members that are unhealthy; every plan needs all of them, as each step writes."""
+    """Report unhealthy etcd members. Every plan needs all members, because every step writes."""
     for m in facts.state.members:
         if m.learner:
             continue
@@ -42,41 +42,43 @@ def members_up(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "E019",
                 _on(m),
-                "is stopped in the middle of an upgrade.",
-                "Nothing to do: the plan finishes it first.",
+                "was left stopped by an interrupted upgrade step.",
+                interrupted.RESUMED_BY_PLAN,
                 warn=True,
             )
         elif not m.healthy:
             yield finding(
                 "E001",
                 _on(m),
-                "does not answer a linearizable read.",
-                f"Look at {facts.state.installed(m.host, 'etcd').log_hint} on {m.host} and bring "
-                "it back first.",
+                "does not respond to a linearizable read.",
+                f"Check {facts.state.installed(m.host, 'etcd').log_hint} on {m.host}, and repair "
+                "the member before upgrading.",
             )
         elif m.version is None:
             yield finding(
                 "E002",
                 _on(m),
                 "is healthy, but its version could not be read.",
-                f"Check that {m.client_url} answers with the configured certificate.",
+                f"Check that {m.client_url} accepts the configured client certificate.",
             )
 
 
-@check(E003="an etcd alarm is raised", E004="an etcd learner is left over")
+@check(E003="an etcd alarm is active", E004="an etcd member is a learner")
 def clean(facts: Facts) -> Iterator[Finding]:
-    """Find etcd alarms and learners.
+    """Report active etcd alarms and learner members.
 
-    With NOSPACE no member ever becomes healthy, so no wait would end; CORRUPT is worse.
+    With a NOSPACE alarm no member becomes healthy, so a run would wait forever. A CORRUPT alarm is
+    more serious still.
     """
     for m in facts.state.members:
         for alarm in m.alarms:
             remedy = (
-                "Compact, defragment each member, then `etcdctl alarm disarm`."
+                "Compact etcd, defragment each member, then run `etcdctl alarm disarm`."
                 if alarm.upper() == "NOSPACE"
-                else "Compare HashKV of all members and rebuild the one that differs."
+                else "Compare the members with `etcdctl endpoint hashkv`, and rebuild the one that "
+                "differs."
             )
-            yield finding("E003", _on(m), f"has raised the alarm {alarm}.", remedy)
+            yield finding("E003", _on(m), f"has an active {alarm} alarm.", remedy)
         if m.learner:
             yield finding(
                 "E004",
@@ -87,7 +89,7 @@ def clean(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(E005="etcd members disagree about the leader", E015="etcd members are of two clusters")
+@check(E005="etcd members disagree about the leader", E015="etcd members are in different clusters")
 def agreed(facts: Facts) -> Iterator[Finding]:
     voters = [m for m in facts.state.voters if m.healthy]
     if not voters:
@@ -98,32 +100,35 @@ def agreed(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "E005",
             "etcd",
-            f"leader {', '.join(leaders) or 'none'}, terms {sorted(terms)}.",
-            "An election is going on or the network is split: wait, then look again.",
+            f"has no single agreed leader (leader {', '.join(leaders) or 'none'}, terms "
+            f"{sorted(terms)}).",
+            "An election is in progress or the network is partitioned. Wait, then try again.",
         )
     clusters = sorted({m.cluster_id for m in voters if m.cluster_id})
     if len(clusters) > 1:
         yield finding(
             "E015",
             "etcd",
-            f"members report the cluster ids {', '.join(clusters)}.",
-            "pawl.yaml names endpoints of different clusters: correct it.",
+            f"members report different cluster IDs: {', '.join(clusters)}.",
+            "Correct pawl.yaml, which lists endpoints of different etcd clusters.",
         )
 
 
 @check(E006="an etcd member lags behind")
 def caught_up(facts: Facts) -> Iterator[Finding]:
-    """Find members that lag behind the leader (etcd#6019): they do not help while one is away."""
-    ahead = max((m.raft_index for m in facts.state.voters), default=0)
+    """Report etcd members that lag behind the leader (etcd#6019).
+
+    A lagging member does not help to keep the cluster available while another member restarts.
+    """
+    latest_index = max((m.raft_index for m in facts.state.voters), default=0)
     limit = facts.config.policy.limits.etcd_lag_entries
     for m in facts.state.voters:
-        if m.healthy and ahead - m.applied_index > limit:
+        if m.healthy and latest_index - m.applied_index > limit:
             yield finding(
                 "E006",
                 _on(m),
-                f"has applied {ahead - m.applied_index} entries less than the leader has "
-                f"(limit {limit}).",
-                "Wait until it has caught up; if it does not, look at its disk.",
+                f"is {latest_index - m.applied_index} entries behind the leader (limit {limit}).",
+                "Wait until the member has caught up. If it does not, check its disk.",
             )
 
 
@@ -166,26 +171,27 @@ def size(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "E009",
             "etcd",
-            "has a single member: its restart is an outage of a few seconds (kubeadm: about 25).",
-            "Announce it; a backup is made and proven before.",
+            "has a single member, so its restart causes a few seconds of downtime (about 25 s with "
+            "kubeadm).",
+            "Announce the downtime. pawl takes and verifies a snapshot first.",
             warn=True,
         )
     elif voters and voters % 2 == 0:
         yield finding(
             "E018",
             "etcd",
-            f"has {voters} members, which tolerate no more faults than {voters - 1} "
+            f"has {voters} members, which tolerate no more failures than {voters - 1} members "
             f"(quorum {quorum.size(voters)}).",
-            "Remove or add one when it suits.",
+            "Add or remove a member when convenient.",
             warn=True,
         )
 
 
-@check(E023="an upgrade of etcd was left half done")
+@check(E023="an etcd upgrade is incomplete")
 def mixed(facts: Facts) -> Iterator[Finding]:
-    """Find members of two minors where the plan leaves etcd alone.
+    """Report etcd members that run different minor versions if the plan does not upgrade etcd.
 
-    `kubeadm upgrade` that was run on some control planes only leaves them so.
+    This happens when `kubeadm upgrade` was run on only some of the control plane nodes.
     """
     minors = sorted({m.minor_line for e in facts.state.members if (m := _version(e))})
     if len(minors) > 1 and not facts.touches_etcd:
@@ -193,15 +199,15 @@ def mixed(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "E023",
             "etcd",
-            f"members run {minors[0]} and {minors[-1]}, and this plan leaves them so.",
-            f"Bring all to one release: --etcd {newest}.",
+            f"members run {minors[0]} and {minors[-1]}, and this plan does not upgrade them.",
+            f"To upgrade all members to the same release, pass `--etcd {newest}`.",
             warn=True,
         )
 
 
 @check(
-    E010="an etcd release in use has a known fault",
-    E011="the etcd target has a known fault",
+    E010="the running etcd release has a known bug",
+    E011="the target etcd release has a known bug",
     E020="etcd members are more than one minor apart",
 )
 def releases(facts: Facts) -> Iterator[Finding]:
@@ -214,7 +220,7 @@ def releases(facts: Facts) -> Iterator[Finding]:
                 "E011",
                 f"etcd {target}",
                 f"{row.fault} ({row.source}).",
-                "Take the latest release of that minor.",
+                "Use the latest patch release of that minor version.",
             )
     running = {}
     for m in facts.state.members:
@@ -236,70 +242,74 @@ def releases(facts: Facts) -> Iterator[Finding]:
             "E020",
             "etcd",
             f"members run {min(minors)} to {max(minors)}.",
-            "Bring all members to one minor by hand; only one step apart is supported.",
+            "Upgrade the oldest members manually. etcd supports a skew of only one minor version.",
         )
 
 
 @check(
-    E012="a flag in use is refused by the etcd target",
-    E022="a setting in use has no effect on the etcd target",
+    E012="the target etcd release rejects a flag in use",
+    E022="the target etcd release ignores a setting in use",
 )
 def dropped(facts: Facts) -> Iterator[Finding]:
-    """Find flags that the target does not know, and say of each what takes its place."""
+    """Report etcd flags that the target release has removed, and name their replacements."""
     if not facts.touches_etcd:
         return
     target = Version.parse(facts.target.etcd)
     for host in facts.state.hosts:
-        it = host.of("etcd")
-        left = etcd_flags.taken_by(facts.target.etcd, it.flags)
-        for flag, row in etcd.dropped_flags(it.flags, target):
-            if facts.target.etcd_strategy == "in-place" and flag not in left:
-                (instead,) = etcd_flags.taken_by(facts.target.etcd, (flag,))
+        installed = host.of("etcd")
+        migrated = etcd_flags.taken_by(facts.target.etcd, installed.flags)
+        for flag, row in etcd.dropped_flags(installed.flags, target):
+            if facts.target.etcd_strategy == "in-place" and flag not in migrated:
+                (replacement,) = etcd_flags.taken_by(facts.target.etcd, (flag,))
                 yield finding(
                     "E012",
                     f"etcd on {host.name}",
-                    f"{flags.name_of(flag)} is unknown to etcd {row.since} and later.",
-                    f"Nothing to do: with that release pawl writes {instead}. Where another tool "
-                    "writes this file too, change it there.",
+                    f"{flags.name_of(flag)} was removed in etcd {row.since}.",
+                    f"No action is required: the upgrade replaces it with {replacement}. If "
+                    "another tool manages this file, make the same change there.",
                     warn=True,
                     where=facts.flags_at(host.name, "etcd"),
                 )
                 continue
             name, _, value = flag.partition("=")
-            source: Source = "environment" if it.by_environment else "flag"
+            source: Source = "environment" if installed.by_environment else "flag"
             file = facts.config.layout.flags_file("etcd")
             setting = Setting(name=name, value=value, source=source, where=file)
-            yield from _refused(host.name, it, setting, row, etcd.remedy(flag, row, target))
-        effective = it.etcd_settings.effective.values()
-        for setting in it.fixed_settings:
+            yield from _refused(host.name, installed, setting, row, etcd.remedy(flag, row, target))
+        effective = installed.etcd_settings.effective.values()
+        for setting in installed.fixed_settings:
             # etcd parses its flags even when a configuration file overrides them.
             if setting.source == "flag" or setting in effective:
                 for flag, row in etcd.dropped_flags((setting.flag,), target):
-                    yield from _refused(host.name, it, setting, row, etcd.remedy(flag, row, target))
+                    yield from _refused(
+                        host.name, installed, setting, row, etcd.remedy(flag, row, target)
+                    )
 
 
 def _refused(
     host: str, it: Installed, setting: Setting, row: etcd.Dropped, remedy: str
 ) -> Iterator[Finding]:
     """Report a removed setting that the operator has to change."""
-    name, now = setting.name, minor_of(it.version)
+    name, current = setting.name, minor_of(it.version)
     if "=" in row.name:  # etcd rejects this value from any source
         name = row.name
     elif setting.source != "flag":  # etcd ignores unknown variables and configuration keys
         origin = "an environment variable" if setting.source == "environment" else "its config file"
-        if setting.value in ("off", "false") or (now and now >= row.since):
+        if setting.value in ("off", "false") or (current and current >= row.since):
             return
         yield finding(
             "E022",
             f"etcd on {host}",
             f"{name}, set by {origin}, has no effect on etcd {row.since} and later.",
-            f"{remedy[0].upper()}{remedy[1:]}, if you need what it does.",
+            f"{remedy[0].upper()}{remedy[1:]}, if you need this behavior.",
             warn=True,
             where=f"{host}:{setting.where}",
         )
         return
     first = (
-        f"Upgrade etcd to {row.known} first. Then " if row.known and now and now < row.known else ""
+        f"Upgrade etcd to {row.known} first. Then "
+        if row.known and current and current < row.known
+        else ""
     )
     remedy = f"{first}{remedy}, in {setting.where}."
     yield finding(
@@ -321,14 +331,14 @@ def _restarts_with_kubelet(facts: Facts, it: Installed) -> bool:
     E030="an etcd static pod does not store its data on the host",
 )
 def setting_sources(facts: Facts) -> Iterator[Finding]:
-    """Find members whose sources of settings are unreadable, or conflict now or after the upgrade.
+    """Report etcd members whose settings are unreadable, or conflict now or after the upgrade.
 
-    These are blockers only if the plan restarts etcd.
+    These findings are blockers only if the plan restarts etcd.
     """
     for host in facts.state.hosts:
-        it = host.of("etcd")
-        settings = it.etcd_settings
-        restarts = facts.touches_etcd or _restarts_with_kubelet(facts, it)
+        installed = host.of("etcd")
+        settings = installed.etcd_settings
+        restarts = facts.touches_etcd or _restarts_with_kubelet(facts, installed)
         if settings.error is not None:
             yield finding(
                 "E029",
@@ -337,7 +347,7 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
                 "Restore the configuration file, or correct --config-file.",
                 warn=not restarts,
             )
-        elif it.pod and it.settings and settings.given and not settings.snap_dir:
+        elif installed.pod and installed.settings and settings.given and not settings.snap_dir:
             yield finding(
                 "E030",
                 f"etcd on {host.name}",
@@ -348,9 +358,11 @@ def setting_sources(facts: Facts) -> Iterator[Finding]:
                 where=facts.flags_at(host.name, "etcd"),
             )
         if facts.touches_etcd and facts.target.etcd_strategy == "in-place":
-            upgraded = replace(it, flags=etcd_flags.taken_by(facts.target.etcd, it.flags))
+            upgraded = replace(
+                installed, flags=etcd_flags.taken_by(facts.target.etcd, installed.flags)
+            )
             written = replace(upgraded, settings=None).etcd_settings.given
-            settings = replace(settings, given=(*written, *it.fixed_settings))
+            settings = replace(settings, given=(*written, *installed.fixed_settings))
         if names := sorted({s.name for s in settings.conflicts}):
             yield finding(
                 "E028",
@@ -380,11 +392,12 @@ def data_directory(facts: Facts) -> Iterator[Finding]:
             )
 
 
-@check(E024="an etcd member without its data would found an empty cluster")
+@check(E024="an etcd member that lost its data would bootstrap an empty cluster")
 def named_alone(facts: Facts) -> Iterator[Finding]:
-    """Find members whose flags name them alone, which `kubeadm upgrade` leaves so.
+    """Report etcd members whose `--initial-cluster` lists no other member.
 
-    A plan that restarts them with another release writes the list anew."""
+    `kubeadm upgrade` leaves members in this state. A plan that upgrades etcd rewrites the list.
+    """
     if facts.touches_etcd:
         return
     for m in facts.state.members:
@@ -394,10 +407,11 @@ def named_alone(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "E024",
                 _on(m),
-                "has no other member in --initial-cluster. Without its data it would found an "
-                "empty cluster and be healthy, and the API server beside it would serve that.",
-                "Keep its disk. pawl names all members when it next restarts this one for an "
-                "upgrade.",
+                "lists no other member in --initial-cluster. If it lost its data, it would "
+                "bootstrap an empty cluster and report healthy, and the local API server would "
+                "serve that cluster.",
+                "Preserve its data disk. pawl lists all members the next time it upgrades this "
+                "member.",
                 warn=True,
                 where=facts.flags_at(m.host, "etcd"),
             )
@@ -405,46 +419,46 @@ def named_alone(facts: Facts) -> Iterator[Finding]:
 
 @check(E013="an etcd downgrade is in progress")
 def downgrade(facts: Facts) -> Iterator[Finding]:
-    """Find a downgrade that is enabled and that the plan does not complete.
+    """Report an active etcd downgrade that the plan neither completes nor cancels.
 
-    It pins the cluster version until it is completed or cancelled.
+    An active downgrade pins the cluster version.
     """
-    going = sorted({m.downgrade_target for m in facts.state.members if m.downgrade_target})
-    if not going:
+    targets = sorted({m.downgrade_target for m in facts.state.members if m.downgrade_target})
+    if not targets:
         return
-    to = minor_of(going[0])
+    minor = minor_of(targets[0])
     if facts.touches_etcd:
         target = Version.parse(facts.target.etcd).minor_line
-        if to is None or target >= to:
+        if minor is None or target >= minor:
             return  # the plan completes it, or cancels it first
     yield finding(
         "E013",
         "etcd",
-        f"a downgrade to {going[0]} is enabled.",
-        f"Complete it (pawl plan --only etcd --etcd {to}), or cancel it "
+        f"a downgrade to {targets[0]} is enabled.",
+        f"Complete it (pawl plan --only etcd --etcd {minor}), or cancel it "
         "(etcdctl downgrade cancel).",
     )
 
 
-@check(E014="there is no place for etcd backups")
+@check(E014="no directory is configured for etcd backups")
 def backup(facts: Facts) -> Iterator[Finding]:
     if facts.makes_backup and not facts.config.backup.directory:
         yield finding(
             "E014",
             "pawl.yaml",
-            "names no directory for etcd snapshots.",
-            "Set backup.directory to a place outside the etcd hosts.",
+            "has no directory for etcd snapshots.",
+            "Set backup.directory to a location that is not on an etcd host.",
         )
 
 
-@check(E016="an etcd member runs on no known host")
+@check(E016="an etcd member runs on an unknown host")
 def known_hosts(facts: Facts) -> Iterator[Finding]:
     for m in facts.state.members:
         if facts.state.host(m.host) is None:
             yield finding(
                 "E016",
                 _on(m),
-                f"({m.client_url}) belongs to no host of pawl.yaml.",
+                f"({m.client_url}) does not match any host in pawl.yaml.",
                 "Add the host with the role etcd, or remove the member.",
             )
 
@@ -457,8 +471,8 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "E021",
             "etcd",
-            "the plan replaces machines, but machines.provider names none that makes a machine "
-            "anew with its disk and address.",
+            "machines cannot be replaced, because machines.provider is not a provider that can "
+            "recreate a machine with the same disk and address.",
             "Set machines.provider to terraform, or use --strategy etcd=in-place.",
         )
     for host in facts.state.hosts:
@@ -466,6 +480,7 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "E021",
                 f"host {host.name}",
-                f"carries {', '.join(sorted(host.roles))}: replacing it would stop all of them.",
+                f"has the roles {', '.join(sorted(host.roles))}, and replacing it would stop all "
+                "of them.",
                 "Use --strategy etcd=in-place.",
             )

@@ -1,8 +1,8 @@
-"""What a check is given, and how one is registered.
+"""The input of preflight checks, and the registry of checks.
 
-A check is one pure function: facts in, findings out. Its decorator names the codes that it may
-raise, which is what docs/findings.md is tested against. Checks never stop at the first trouble:
-all of them run, and a refusal lists everything at once.
+A check is a pure function from facts to findings. Its decorator declares the codes that it can
+report, and a test compares them with docs/findings.md. All checks always run, so that a refused
+plan lists every problem at once.
 """
 
 from __future__ import annotations
@@ -24,8 +24,10 @@ from pawl.rules.plan_evidence import PlanEvidence
 
 @dataclass(frozen=True, slots=True)
 class FlagComplaint:
-    """What a binary of the target said about the flags in use on `host`. `where` is the place of
-    what it complains of, "" when it does not name it."""
+    """An error that a target binary printed when it was tested with the flags in use on `host`.
+
+    `where` is the location of the rejected setting, or "" if the error does not identify it.
+    """
 
     host: str
     component: str
@@ -36,8 +38,10 @@ class FlagComplaint:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """Everything a check may look at. `evidence` is None where only the live state is judged,
-    as right before a run."""
+    """The input of every preflight check.
+
+    `evidence` is None when only the live cluster state is checked, such as at the start of a run.
+    """
 
     state: ClusterState
     target: Target
@@ -46,13 +50,15 @@ class Facts:
     evidence: PlanEvidence | None = None
     knowledge: Knowledge = field(default_factory=shipped)
     moves: DrainForecast | None = None
-    """What draining the nodes will ask for; None where nobody has looked."""
+    """The predicted effects of draining the nodes, or None if workloads were not analyzed."""
     binaries: tuple[Binaries, ...] = ()
-    """The bytes that the plan installs or may go back to, where they are known."""
+    """The checksums of the binaries that the plan installs or may roll back to, if known."""
 
     def flags_at(self, host: str, component: str) -> str:
-        """Return where a component's flags stand, as `Finding.where` has it: a static pod's are in
-        its manifest."""
+        """Return the "host:file" location of a component's flags, for `Finding.where`.
+
+        For a static pod, the file is its manifest.
+        """
         return f"{host}:{self.config.layout.flags_file(component)}"
 
     @property
@@ -83,8 +89,8 @@ class Facts:
         return self._kubernetes("nodes")
 
     def _kubernetes(self, part: str) -> bool:
-        wanted = not self.target.only or part in self.target.only
-        return bool(self.target.kubernetes) and wanted
+        included = not self.target.only or part in self.target.only
+        return bool(self.target.kubernetes) and included
 
 
 Check = Callable[[Facts], Iterable[Finding]]
@@ -92,7 +98,7 @@ Check = Callable[[Facts], Iterable[Finding]]
 
 @dataclass
 class Registry:
-    """The checks in the order in which they were declared, and every code they may raise."""
+    """All checks in declaration order, and the title of every finding code that they report."""
 
     checks: list[Check] = field(default_factory=list)
     codes: dict[str, str] = field(default_factory=dict)
@@ -101,11 +107,11 @@ class Registry:
         """Register a check with its codes: `@check(E001="a member is down")`."""
 
         def register(function: Check) -> Check:
-            for code, meaning in codes.items():
+            for code, title in codes.items():
                 name = f"PAWL-{code}"
                 if name in self.codes:
                     raise ValueError(f"finding code {name} is declared twice")
-                self.codes[name] = meaning
+                self.codes[name] = title
             self.checks.append(function)
             return function
 

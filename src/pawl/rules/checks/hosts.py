@@ -1,4 +1,4 @@
-"""Risks of the machines below: what was not read, disks, clocks, links."""
+"""Checks of the hosts: reachability, disk space, clocks, and installed binaries."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ from pawl.rules import interrupted
 from pawl.rules.checks.facts import Facts, check
 
 
-@check(H001="something could not be read")
+@check(H001="part of the cluster state could not be read")
 def complete(facts: Facts) -> Iterator[Finding]:
-    """Find sources that could not be read: no plan is made on incomplete facts."""
+    """Report data sources that could not be read, because a plan needs the complete state."""
     for u in interrupted.unexplained(facts.state, facts.target):
         yield finding(
             "H001",
             u.source,
             f"could not be read: {u.why}",
-            "Fix that, until `pawl status` is complete.",
+            "Fix the cause, and check that `pawl status` reports no errors.",
         )
 
 
-@check(H016="something else replaces machines")
+@check(H016="another process is replacing machines")
 def replaced(facts: Facts) -> Iterator[Finding]:
     if by := facts.state.replaced_by:
-        remedy = "Let that end, or cancel it."
+        remedy = "Wait until the replacement finishes, or cancel it."
         yield finding("H016", "machines", f"are being replaced by {by}.", remedy)
 
 
@@ -52,14 +52,14 @@ def reachable(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "H002",
             f"host {host.name}",
-            f"does not answer over SSH at {host.address}.",
-            "Check that it is up, and the user, key and known_hosts in pawl.yaml.",
+            f"does not respond over SSH at {host.address}.",
+            "Check that the host is up, and check the SSH user, key and known_hosts in pawl.yaml.",
         )
 
 
 @check(H004="a disk is too full")
 def disks(facts: Facts) -> Iterator[Finding]:
-    """Find disks without room for the new binaries, or for etcd's database and its copies."""
+    """Report disks with too little space for the new binaries, or for copies of etcd's database."""
     limits = facts.config.policy.limits
     for host in facts.state.hosts:
         m = facts.state.member(host.name)
@@ -76,7 +76,8 @@ def disks(facts: Facts) -> Iterator[Finding]:
                     "H004",
                     f"disk {path} on {host.name}",
                     f"has {free / 1e9:.1f} GB free; {need / 1e9:.1f} GB are needed.",
-                    "Make room: old versions under the layout's root, logs, unused images.",
+                    "Free up space by deleting old versions under layout.root, logs, or unused "
+                    "images.",
                 )
 
 
@@ -100,9 +101,9 @@ def disk_blockers(
     return tuple(disks(facts))
 
 
-@check(H005="a clock is wrong", H006="a clock was not read")
+@check(H005="a host's clock is out of sync", H006="a host's clock could not be read")
 def clocks(facts: Facts) -> Iterator[Finding]:
-    """Find hosts whose clock is off; Leases and certificates are judged by that clock."""
+    """Report hosts with clock skew, which affects the expiry of Leases and certificates."""
     limit = facts.config.policy.limits.clock_offset
     for host in facts.state.hosts:
         if not host.reachable:
@@ -111,36 +112,36 @@ def clocks(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "H006",
                 f"host {host.name}",
-                "did not tell its clock.",
-                "Read it again; leases depend on it.",
+                "did not report its time.",
+                "Run the check again. Leases depend on accurate clocks.",
                 warn=True,
             )
         elif abs(host.clock_offset) > limit:
             yield finding(
                 "H005",
                 f"host {host.name}",
-                f"is {host.clock_offset:+.1f} s off (limit {limit:.1f} s).",
-                "Set up time synchronisation (chrony or systemd-timesyncd) first.",
+                f"has a clock offset of {host.clock_offset:+.1f} s (limit {limit:.1f} s).",
+                "Set up time synchronization (chrony or systemd-timesyncd) first.",
             )
 
 
-@check(H015="a host waits for a reboot")
+@check(H015="a host has a pending reboot")
 def reboots(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
         if host.awaits_reboot:
             yield finding(
                 "H015",
                 f"host {host.name}",
-                "waits for a reboot: whoever sees to that, such as kured or unattended-upgrades, "
-                "may take it away while pawl works on another one.",
-                "Reboot it first, or hold that back until the run is over.",
+                "has a pending reboot. A tool such as kured or unattended-upgrades may reboot it "
+                "while pawl is upgrading another host.",
+                "Reboot the host first, or suspend automatic reboots until the run is complete.",
                 warn=True,
             )
 
 
-@check(H007="a component would come back as another version")
+@check(H007="a component would restart with a different version")
 def links(facts: Facts) -> Iterator[Finding]:
-    """Find components that would start as another version than the one that runs."""
+    """Report components whose installed version differs from the running version."""
     state = facts.state
     running: list[tuple[str, str, str]] = [
         ("etcd", m.host, m.version) for m in state.members if m.version
@@ -155,15 +156,15 @@ def links(facts: Facts) -> Iterator[Finding]:
                 "H007",
                 f"{component} on {name}",
                 f"runs {version}, but would start as {chosen}.",
-                "Somebody switched it without a restart, or a step was interrupted; the plan "
-                "brings both to the target.",
+                "The version was changed without a restart, or a step was interrupted. The plan "
+                "moves the component to the target version.",
                 warn=True,
             )
 
 
-@check(H010="a host keeps an epoch that no pawl process has had")
+@check(H010="a host has an invalid fencing epoch")
 def fences(facts: Facts) -> Iterator[Finding]:
-    """Find hosts that hold an impossible epoch and so refuse every pawl process."""
+    """Report hosts whose fencing epoch is implausibly high, so they reject every pawl process."""
     reached = [h for h in facts.state.hosts if h.reachable]
     highest = epochs.highest(0, [h.epoch for h in reached])
     for host in reached:
@@ -171,54 +172,56 @@ def fences(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "H010",
                 f"host {host.name}",
-                f"keeps the epoch {host.epoch}, and the others {highest} at most.",
-                f"If no other pawl works on this cluster: rm {facts.config.layout.epoch} there.",
+                f"has the fencing epoch {host.epoch}, but the other hosts have at most {highest}.",
+                "If no other pawl process is working on this cluster, run "
+                f"`rm {facts.config.layout.epoch}` on the host.",
                 warn=True,
             )
 
 
-@check(H011="a program runs that is not on the disk any more", H012="a program is another build")
+@check(H011="a running binary is no longer on disk", H012="a running binary is a different build")
 def programs(facts: Facts) -> Iterator[Finding]:
-    """Find running programs whose bytes differ from the file on disk or from the release.
+    """Report running binaries whose checksum differs from the file on disk or from the release.
 
-    What runs must be on disk to go back to, and a release must be the same everywhere.
+    A rollback needs the running binary on disk, and a release must be identical on all hosts.
     """
     for host in facts.state.hosts:
-        for it in host.installed:
-            component, version, runs = it.component, it.version, it.program
+        for current in host.installed:
+            component, version, running = current.component, current.version, current.program
             place = Place(host=host.name, component=component, version=version)
-            lies = approved(facts.binaries, place).get(component, "")
-            if not runs or runs == lies:
+            expected = approved(facts.binaries, place).get(component, "")
+            if not running or running == expected:
                 continue
             subject = f"{component} on {host.name}"
             if installed(facts.binaries, place):
                 yield finding(
                     "H012",
                     subject,
-                    f"says that it is {version}, but its SHA-256 is {runs[:12]}…, and that of the "
-                    f"release which this plan installs is {lies[:12]}…",
-                    "Find out who has built it; the plan leaves it as it is.",
+                    f"reports version {version}, but its SHA-256 is {running[:12]}…, while the "
+                    f"release that this plan installs has {expected[:12]}…",
+                    "Find out where this build came from. The plan does not replace it.",
                     warn=True,
                 )
             else:
                 yield finding(
                     "H011",
                     subject,
-                    f"runs a program (SHA-256 {runs[:12]}…) that is not the {version} on its disk "
-                    f"({lies[:12] or 'none'}): there would be nothing to go back to.",
-                    "Put the running program back (copy it from /proc/PID/exe), or restart it on "
-                    "the file that is there. A unit must start the program itself, or `exec` it.",
+                    f"runs a binary (SHA-256 {running[:12]}…) that differs from the {version} "
+                    f"binary on disk ({expected[:12] or 'none'}), so pawl could not roll back to it.",
+                    "Restore the running binary (copy it from /proc/PID/exe), or restart the "
+                    "component with the file on disk. The systemd unit must start the binary "
+                    "directly or `exec` it.",
                 )
 
 
 @check(H009="a component has failed")
 def failed(facts: Facts) -> Iterator[Finding]:
     for host in facts.state.hosts:
-        for it in host.installed:
-            if it.chosen and it.state == "failed":
+        for component in host.installed:
+            if component.chosen and component.state == "failed":
                 yield finding(
                     "H009",
-                    f"{it.component} on {host.name}",
+                    f"{component.component} on {host.name}",
                     "has failed.",
-                    f"Look at {it.log_hint} there, and start it.",
+                    f"Check {component.log_hint} on the host, and start the component.",
                 )

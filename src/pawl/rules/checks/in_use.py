@@ -1,8 +1,9 @@
-"""Risks of what the hosts have in use: gates, flags, plugins and configuration that a minor on the
-way does not know any more.
+"""Checks for feature gates, flags, plugins and configuration kinds that the upgrade removes.
 
-The rules stand in `pawl.compat.inuse.removed`; here they are asked for every component that the
-plan restarts. The target's own binary is asked too where one is at hand (PAWL-C010)."""
+The rules are defined in `pawl.compat.inuse.removed`, and this module applies them to every
+component that the plan restarts. If the target binary is available, pawl also tests the
+configuration against it (PAWL-C010).
+"""
 
 from __future__ import annotations
 
@@ -22,8 +23,8 @@ CONTROL_PLANE = ("kube-apiserver", *CONTROLLERS)
 def target_minor(facts: Facts) -> str:
     """Return the Kubernetes minor of the target, such as "1.37".
 
-    Return "" if Kubernetes stays as it is, or if the minor is older than the tables. A newer minor
-    is returned, because everything that the tables list as removed is removed there too.
+    Return "" if Kubernetes is not upgraded, or if the minor predates the release data. A minor that
+    is newer than the data is returned, because all known removals also apply to it.
     """
     if not facts.target.kubernetes:
         return ""
@@ -49,37 +50,37 @@ def _each(facts: Facts, rule: Callable[[removed.Used], Iterable[Finding]]) -> It
 
 
 @check(
-    U001="a feature gate in use is removed on the way",
-    U002="a feature gate in use is locked to the other value on the way",
+    U001="the upgrade removes a feature gate in use",
+    U002="the upgrade locks a feature gate in use to a different value",
 )
 def feature_gates(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.feature_gates)
 
 
-@check(U003="a flag in use is removed on the way")
+@check(U003="the upgrade removes a flag in use")
 def removed_flags(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.removed_flags)
 
 
-@check(U004="an admission plugin in use is removed on the way")
+@check(U004="the upgrade removes an admission plugin in use")
 def admission_plugins(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.admission_plugins)
 
 
-@check(U005="a configuration file in use has a kind that is removed on the way")
+@check(U005="the upgrade removes the kind of a configuration file in use")
 def configuration(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.configuration)
 
 
 @check(
-    U006="an API server is told to serve an API version that is removed on the way",
-    U007="an API server serves removed APIs for one release more",
+    U006="the upgrade removes an API version that an API server enables",
+    U007="an API server serves removed APIs for one more release",
 )
 def served_apis(facts: Facts) -> Iterator[Finding]:
     return _each(facts, removed.served_apis)
 
 
-@check(U012="something on a host that a component reads could not be read")
+@check(U012="a component's configuration could not be read")
 def unread(facts: Facts) -> Iterator[Finding]:
     """Find configuration on hosts that could not be read."""
     for use in facts.evidence.uses if facts.evidence else ():
@@ -88,6 +89,6 @@ def unread(facts: Facts) -> Iterator[Finding]:
                 "U012",
                 f"{source.source} on {use.host}",
                 f"could not be read: {source.why}",
-                "Make it readable for the SSH user (or its sudo), or waive it by name.",
+                "Make it readable by the SSH user (directly or with sudo), or waive this finding.",
                 where=use.host,
             )

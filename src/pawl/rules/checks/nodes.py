@@ -1,4 +1,4 @@
-"""Risks of nodes: not Ready, cordoned by others, without room to drain to."""
+"""Checks of node readiness, cordons, and the capacity to drain nodes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pawl.rules.checks.workloads import never_allows
 _PRESSURE = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 
 
-@check(N001="a node is not Ready", N003="a node was left by an interrupted step")
+@check(N001="a node is not Ready", N003="an interrupted step left a node partly upgraded")
 def ready(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         if interrupted.node(n, facts.state):
@@ -25,7 +25,7 @@ def ready(facts: Facts) -> Iterator[Finding]:
                 "N003",
                 f"node {n.name}",
                 "is in the middle of an upgrade (cordoned by pawl, or new and not Ready).",
-                "Nothing to do: the plan finishes it first.",
+                interrupted.RESUMED_BY_PLAN,
                 warn=True,
             )
         elif not n.ready:
@@ -33,12 +33,12 @@ def ready(facts: Facts) -> Iterator[Finding]:
                 "N001",
                 f"node {n.name}",
                 "is not Ready.",
-                "Bring it back or remove it first: a drain needs the room.",
+                "Repair or remove the node first. Draining other nodes needs its capacity.",
                 warn=not facts.touches_nodes,
             )
 
 
-@check(N002="a node is cordoned by somebody else")
+@check(N002="a node was cordoned outside pawl")
 def cordoned(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
         if n.unschedulable and not interrupted.node(n, facts.state):
@@ -46,7 +46,7 @@ def cordoned(facts: Facts) -> Iterator[Finding]:
                 "N002",
                 f"node {n.name}",
                 f"is cordoned{f' by {n.cordoned_by}' if n.cordoned_by else ''}, not by pawl.",
-                "pawl upgrades it and leaves the cordon as it is.",
+                "No action is required: pawl upgrades the node and leaves it cordoned.",
                 warn=True,
             )
 
@@ -54,18 +54,18 @@ def cordoned(facts: Facts) -> Iterator[Finding]:
 @check(N004="a node is under pressure")
 def pressure(facts: Facts) -> Iterator[Finding]:
     for n in facts.state.nodes:
-        bad = [c for c in n.conditions if c in _PRESSURE]
-        if bad:
+        conditions = [c for c in n.conditions if c in _PRESSURE]
+        if conditions:
             yield finding(
                 "N004",
                 f"node {n.name}",
-                f"reports {', '.join(bad)}.",
-                "Relieve it before pods are moved onto it.",
+                f"reports {', '.join(conditions)}.",
+                "Resolve the condition before evicted pods are scheduled on this node.",
                 warn=True,
             )
 
 
-@check(N005="a node's version is not known")
+@check(N005="a node's version is unknown")
 def versions(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_nodes:
         return
@@ -74,7 +74,7 @@ def versions(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "N005",
                 f"node {n.name}",
-                "does not tell its kubelet's version.",
+                "does not report its kubelet version.",
                 "Check that its kubelet reports to the API server.",
             )
 
@@ -89,90 +89,95 @@ def replaceable(facts: Facts) -> Iterator[Finding]:
         yield finding(
             "N006",
             "nodes",
-            "shall be replaced, but pawl.yaml names no provider that adds and removes machines.",
+            "cannot be replaced, because pawl.yaml configures no provider that can create and "
+            "delete machines.",
             "Set machines.provider, or use --strategy nodes=in-place.",
         )
 
 
-@check(N007="drained pods have nowhere to go")
+@check(N007="no other node can run the evicted pods")
 def room(facts: Facts) -> Iterator[Finding]:
     """Find clusters without a second schedulable node for the pods of a drained one."""
     if not facts.touches_nodes or facts.target.node_strategy != "in-place":
         return
-    open_nodes = [
+    schedulable = [
         n
         for n in facts.state.nodes
         if n.ready and not n.unschedulable and all(t.effect == "PreferNoSchedule" for t in n.taints)
     ]
-    if len(facts.state.nodes) > 0 and len(open_nodes) < 2:
-        keeping = [
+    if len(facts.state.nodes) > 0 and len(schedulable) < 2:
+        pdbs = [
             f"{b.namespace}/{b.name}"
             for b in facts.state.budgets
             if b.selected and (b.desired_healthy or never_allows(b))
         ]
-        held, let = (
+        pdb_note, pdb_remedy = (
             (
-                f", and a budget that keeps one of them holds up the drain: {some(keeping, 5)}",
-                " and let these budgets go to minAvailable: 0 meanwhile",
+                f", and these PodDisruptionBudgets block the drain: {some(pdbs, 5)}",
+                " and temporarily set these PDBs to minAvailable: 0",
             )
-            if keeping
+            if pdbs
             else ("", "")
         )
         yield finding(
             "N007",
             "nodes",
-            f"{counted(len(open_nodes), 'node', 'take')} pods: those of a drained node have "
-            f"nowhere to go until it is back{held}.",
-            f"Announce the outage{let}, add a node, or use --strategy nodes=replace.",
+            f"{counted(len(schedulable), 'node', 'accept')} pods, so evicted pods stay Pending "
+            f"until the drained node is uncordoned{pdb_note}.",
+            f"Announce the downtime{pdb_remedy}, add a node, or use --strategy nodes=replace.",
             warn=True,
         )
 
 
-@check(N009="a node is on no known host")
+@check(N009="a node runs on an unknown host")
 def known_hosts(facts: Facts) -> Iterator[Finding]:
-    """Find nodes to upgrade whose machine pawl does not know: the run would stop there, half way.
+    """Report nodes to upgrade whose host is not in pawl.yaml, where the run would stop midway.
 
-    What has joined since a plan was made is no matter of its run."""
+    The check applies only at plan time, because a run ignores nodes that joined after planning.
+    """
     for name in nodes_to_drain(facts.state, facts.target) if facts.evidence else ():
         node = facts.state.node(name)
         if facts.state.host((node.host if node else "") or name) is None:
             yield finding(
                 "N009",
                 f"node {name}",
-                "is the name of no host in pawl.yaml, so its kubelet cannot be upgraded.",
-                "Add its machine under `hosts`, with `node` where it has another name; or delete a "
-                "node that is gone.",
+                "does not match any host in pawl.yaml, so its kubelet cannot be upgraded.",
+                "Add its host under `hosts`, and set `node` if the names differ. If the host no "
+                "longer exists, delete the node.",
             )
 
 
-@check(N010="a node is no Linux machine")
+@check(N010="a node is not a Linux machine")
 def apart(facts: Facts) -> Iterator[Finding]:
-    """Name the nodes that the plan leaves alone. A Windows kubelet that would be too old beside the
-    target's API servers refuses it; the version of a virtual node says nothing."""
+    """Report the Windows and virtual nodes that the plan does not upgrade.
+
+    A Windows kubelet that would be too old for the target API servers is a blocker. The version of
+    a virtual node is meaningless and is ignored.
+    """
     target = minor_of(facts.target.kubernetes or "") if facts.touches_control_plane else None
     found: dict[tuple[str, bool], list[str]] = defaultdict(list)
     for n in facts.state.left_alone:
         minor = minor_of(n.kubelet or "") if n.apart == "Windows" else None
-        old = bool(minor and target and target - minor > skew.node_may_lag(minor))
-        found[n.apart, old].append(n.name)
-    for (what, old), names in sorted(found.items()):
+        too_old = bool(minor and target and target - minor > skew.node_may_lag(minor))
+        found[n.apart, too_old].append(n.name)
+    for (kind, too_old), names in sorted(found.items()):
         yield finding(
             "N010",
-            f"{what} nodes",
-            f"are left as they are: {some(names, 5)}."
-            + (f" Their kubelets are too old for API servers of {target}." if old else ""),
-            "Upgrade them first, by their own means."
-            if old
-            else "Upgrade them afterwards, by their own means.",
-            warn=not old,
+            f"{kind} nodes",
+            f"are not upgraded by pawl: {some(names, 5)}."
+            + (f" Their kubelets are too old for {target} API servers." if too_old else ""),
+            "Upgrade them first, with their own tooling."
+            if too_old
+            else "Upgrade them afterward, with their own tooling.",
+            warn=not too_old,
         )
 
 
-@check(N008="a soak is over before the pods of new nodes are measured")
+@check(N008="a soak is too short to measure the pods on upgraded nodes")
 def judged(facts: Facts) -> Iterator[Finding]:
-    """Find soak times that end before the gates can measure the pods on new nodes.
+    """Report soaks that end before metric checks can measure the pods on upgraded nodes.
 
-    A last soak of 0 is accepted, because it is switched off on purpose.
+    A final soak of 0 seconds is accepted, because that value disables the soak on purpose.
     """
     metrics, policy = facts.config.metrics, facts.config.policy
     if metrics is None or policy.gates.mode in ("off", "watch") or not facts.touches_nodes:
@@ -187,9 +192,9 @@ def judged(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "N008",
                 f"policy.soak.{name}",
-                f"lasts {seconds:g} s, and pods on {where} are measured {needs:g} s after their "
-                f"start: warm-up {metrics.warm_up:g} s, rates over {metrics.rate_window:g} s, "
-                f"a look each {metrics.step:g} s.",
+                f"is {seconds:g} s, but pods on {where} are first measured {needs:g} s after they "
+                f"start (warm-up {metrics.warm_up:g} s, rate window {metrics.rate_window:g} s, "
+                f"poll interval {metrics.step:g} s).",
                 f"Set policy.soak.{name} to {needs:g} or more, or lower metrics.warm_up.",
                 warn=True,
             )

@@ -1,4 +1,4 @@
-"""Report what was looked up before planning: release notes, scan, inventory, and gaps in them."""
+"""Reports the results of the release note, scan and inventory lookups made before planning."""
 
 from __future__ import annotations
 
@@ -17,40 +17,40 @@ def release_notes(facts: Facts) -> Iterator[Finding]:
     yield from note_findings(facts.evidence.notes if facts.evidence else ())
 
 
-@check(K002="release notes on the way were not read")
+@check(K002="release notes for the upgrade are unavailable")
 def notes_read(facts: Facts) -> Iterator[Finding]:
-    """Find releases on the way whose release notes are not known.
+    """Report releases in the upgrade path whose release notes are unavailable.
 
-    A missing minor refuses the plan. A patch release newer than the table only warns, because
-    patch releases rarely contain urgent notes.
+    A missing minor release is a blocker. A patch release that is newer than the release data is
+    only a warning, because patch releases rarely contain urgent notes.
     """
     known = facts.evidence or PlanEvidence()
     remedy = (
-        "Read them into the cache with `pawl changelog FROM TO` (--source FILE where there is no "
-        "network), then plan again."
+        "Download them with `pawl changelog FROM TO` (use --source FILE without network access), "
+        "then plan again."
     )
-    for what in known.notes_unread:
-        yield finding("K002", "release notes", what, remedy)
-    for what in known.notes_newer:
-        yield finding("K002", "release notes", what, remedy, warn=True)
+    for message in known.notes_unread:
+        yield finding("K002", "release notes", message, remedy)
+    for message in known.notes_newer:
+        yield finding("K002", "release notes", message, remedy, warn=True)
 
 
 def _not_read(code: str, look: str, unread: Unread) -> Finding:
-    """Return the finding about a source that a look could not read.
+    """Return the finding for a source that the scan or the inventory could not read.
 
-    `look` names the command, its page in docs/ and the flag that leaves it out.
+    `look` is "scan" or "inventory", which is also the name of its docs page and its --no- option.
     """
     return finding(
         code,
         f"{look} of {unread.source}",
         f"could not be read: {unread.why}",
-        f"Give pawl the right to read it (docs/{look}.md), waive it by name, or plan with "
-        f"--no-{look}, which the plan will say.",
+        f"Grant pawl read access (docs/{look}.md), waive this finding, or plan with --no-{look}, "
+        "which is recorded in the plan.",
         where=unread.source,
     )
 
 
-@check(S000="the scan could not read something")
+@check(S000="the scan could not read a source")
 def scan_read(facts: Facts) -> Iterator[Finding]:
     """Find sources that the scan could not read."""
     for unread in facts.evidence.scan_unread if facts.evidence else ():
@@ -63,7 +63,7 @@ def scanned(facts: Facts) -> Iterator[Finding]:
     yield from facts.evidence.scan if facts.evidence else ()
 
 
-@check(A000="the inventory could not read something")
+@check(A000="the inventory could not read a source")
 def inventory_read(facts: Facts) -> Iterator[Finding]:
     """Find sources that the inventory could not read: they may hide an add-on."""
     for unread in facts.evidence.inventory_unread if facts.evidence else ():
@@ -76,14 +76,15 @@ def inventoried(facts: Facts) -> Iterator[Finding]:
     yield from facts.evidence.inventory if facts.evidence else ()
 
 
-@check(U013="a binary of the target could not be asked")
+@check(U013="a target binary could not be tested")
 def asked(facts: Facts) -> Iterator[Finding]:
-    for what in facts.evidence.not_asked if facts.evidence else ():
+    for binary in facts.evidence.not_asked if facts.evidence else ():
         yield finding(
             "U013",
-            what.source,
-            f"was not asked whether it takes the flags and configuration in use: {what.why}. The "
-            "tables alone were judged.",
-            "pawl artifact fetch COMPONENT VERSION, then plan again on a Linux with Landlock.",
+            binary.source,
+            f"was not tested against the current flags and configuration: {binary.why}. Only the "
+            "release data was checked.",
+            "Run `pawl artifact fetch COMPONENT VERSION`, then plan again on a Linux system that "
+            "supports Landlock.",
             warn=True,
         )

@@ -31,7 +31,7 @@ def supported_version(facts: Facts) -> Iterator[Finding]:
 
 @check(H033="images come from the frozen registry k8s.gcr.io")
 def frozen_registry(facts: Facts) -> Iterator[Finding]:
-    """Warn that the upgrade pulls from another registry than the cluster has used so far."""
+    """Warn if the upgrade moves the cluster's images from k8s.gcr.io to the current registry."""
     if facts.config.layout.kind != "kubeadm" or not facts.target.kubernetes:
         return
     add_ons = (a for a in facts.state.add_ons if a.workload in OF_KUBEADM)
@@ -84,7 +84,7 @@ def required_tools(facts: Facts) -> Iterator[Finding]:
 def coredns_migration(facts: Facts) -> Iterator[Finding]:
     """Warn if the plan leaves CoreDNS unchanged because kubeadm would fail to migrate it."""
     found = facts.state.add_on(coredns.WORKLOAD)
-    configured = any(own.workload == coredns.WORKLOAD for own in facts.config.add_ons)
+    configured = any(add_on.workload == coredns.WORKLOAD for add_on in facts.config.add_ons)
     if not facts.touches_nodes or found is None or found.kept_by_others or configured:
         return
     if obstacle := coredns.migration_obstacle(facts.state, Minor.parse(facts.target.kubernetes)):

@@ -20,10 +20,10 @@ UNCHECKED = {
 
 def unknown_minors(facts: Facts) -> dict[str, Minor]:
     """Return the target minors that the release data does not cover, by project."""
-    target, tables, found = facts.target, facts.knowledge, {}
-    if target.kubernetes and not tables.known(str(Minor.parse(target.kubernetes))):
+    target, data, found = facts.target, facts.knowledge, {}
+    if target.kubernetes and not data.known(str(Minor.parse(target.kubernetes))):
         found["Kubernetes"] = Minor.parse(target.kubernetes)
-    etcd_minors = {row.minor for row in tables.releases if row.project == "etcd"}
+    etcd_minors = {row.minor for row in data.releases if row.project == "etcd"}
     if facts.touches_etcd and str(Minor.parse(target.etcd)) not in etcd_minors:
         found["etcd"] = Minor.parse(target.etcd)
     return found

@@ -42,7 +42,7 @@ _HOST_REMEDIES = {
 def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
     """Return a function that tests whether the upgrade may restart a component on a host.
 
-    Control plane components always may: they restart when etcd or the API server does.
+    It is always true for control plane components, which restart when etcd or the API server does.
     """
     names = set(nodes_to_drain(facts.state, facts.target))
     upgraded = {node.host or node.name for node in facts.state.nodes if node.name in names}
@@ -63,7 +63,7 @@ def _restart_test(facts: Facts) -> Callable[[Host, str], bool]:
     return restarts
 
 
-@check(H003="a certificate is near its end", H013="certificates are renewed on the way")
+@check(H003="a certificate has expired or expires soon", H013="the upgrade renews certificates")
 def certificates(facts: Facts) -> Iterator[Finding]:
     """Find certificates that expire soon and that neither the kubelet nor the plan renews."""
     limit, now = facts.config.policy.limits.certificate_days, facts.state.taken_at
@@ -123,23 +123,23 @@ def _renewal_remedy(certificate: Certificate, host: Host, now: float) -> str:
 
 
 def _renewed(host: Host, renewed: Collection[Certificate], now: float) -> Finding:
-    """Return the finding about certificates that the plan renews, sorted by their last day."""
+    """Return the finding that lists the certificates that the plan renews, by expiry date."""
     days: dict[int, list[str]] = {}
     for c in sorted(renewed, key=lambda c: (c.not_after, c.where)):
         names = days.setdefault(round((c.not_after - now) / _DAY), [])
         names.append(c.where.rpartition("/")[2])
-    ends = "; ".join(f"in {counted(day, 'day')} {', '.join(names)}" for day, names in days.items())
+    ends = "; ".join(f"in {counted(day, 'day')}: {', '.join(names)}" for day, names in days.items())
     return finding(
         "H013",
         f"certificates on {host.name}",
-        f"end {ends}. kubeadm renews them right before a restart that the plan has anyway.",
-        "None needed. To leave them as they are: policy.limits.certificate_renewal: 0.",
+        f"expire {ends}. kubeadm renews them just before a planned restart.",
+        "No action is required. To skip the renewal, set policy.limits.certificate_renewal to 0.",
         warn=True,
     )
 
 
 @check(
-    H014="a file that is read later is not there",
+    H014="a file that a component needs is missing",
     H020="a file that a component reads at startup is invalid",
 )
 def files(facts: Facts) -> Iterator[Finding]:
@@ -308,7 +308,9 @@ def restart_blockers(
     During a run, a certificate blocks only once it has expired. Components that are not running
     are left out, because refusing to start them would only prolong their downtime.
     """
-    down = {it.component for it in host.installed if it.state not in ("", "up")}
+    down = {
+        installed.component for installed in host.installed if installed.state not in ("", "up")
+    }
     running = replace(
         host,
         certificates=tuple(c for c in host.certificates if c.component not in down),

@@ -1,4 +1,4 @@
-"""Risks of what runs on the cluster: budgets, webhooks, and workloads that are unwell already."""
+"""Checks of workloads: PodDisruptionBudgets, admission webhooks, and degraded workloads."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from pawl.workloads.webhooks import DEADLOCK, DEADLOCK_REMEDY
 
 
 def never_allows(budget: DisruptionBudget) -> bool:
-    """Return whether the budget forbids every eviction even when all pods are healthy.
+    """Return whether a PodDisruptionBudget forbids every eviction even if all pods are healthy.
 
-    Until the controller has computed the budget, the pods that it selects are counted instead.
+    Until the disruption controller has computed the PDB's status, the selected pods are counted.
     """
     expected = budget.expected if budget.observed else len(budget.selected)
     if budget.sync_failed:
@@ -31,14 +31,17 @@ def never_allows(budget: DisruptionBudget) -> bool:
         return True
     if budget.observed:
         return budget.desired_healthy >= expected
-    wanted = budget.min_available
-    return wanted == "100%" or (wanted.isdigit() and int(wanted) >= expected)
+    minimum = budget.min_available
+    return minimum == "100%" or (minimum.isdigit() and int(minimum) >= expected)
 
 
-@check(W000="something of the workloads could not be read")
+@check(W000="some workloads could not be read")
 def workloads_read(facts: Facts) -> Iterator[Finding]:
-    """Find what the look at the workloads could not read. One object only warns: it hides nothing
-    of other namespaces, and whoever wrote it must not hold these up."""
+    """Report the resources that the workload analysis could not read.
+
+    A single unreadable object is only a warning. It does not affect other namespaces, and its owner
+    should not be able to block their upgrade.
+    """
     moves = facts.evidence.moves if facts.evidence else None
     if moves is None:
         return
@@ -47,17 +50,18 @@ def workloads_read(facts: Facts) -> Iterator[Finding]:
             "W000",
             f"workloads of {unread.source}",
             f"could not be read: {unread.why}",
-            "Have its owner correct it: until then no pod of its namespace surges."
+            "Ask its owner to correct it. Until then, pods in its namespace move without a surge."
             if moves.known
-            else "Give pawl the right to read it, or waive it by name: nothing is known then of "
-            "data that stays on a node, and pods leave in no order.",
+            else "Grant pawl read access, or waive this finding. With a waiver, pawl cannot detect "
+            "node-local data and evicts pods in no particular order.",
             warn=moves.known,
             where=unread.source,
         )
 
 
 @check(
-    W001="a disruption budget can never allow an eviction", W006="a disruption budget is used up"
+    W001="a PodDisruptionBudget never allows an eviction",
+    W006="a PodDisruptionBudget currently allows no eviction",
 )
 def budgets(facts: Facts) -> Iterator[Finding]:
     if not facts.touches_nodes:
@@ -70,7 +74,7 @@ def budgets(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "W001",
                 subject,
-                f"allows no eviction until the operator of {b.operator} opens it.",
+                f"allows no eviction until the operator that manages {b.operator} relaxes it.",
                 RETRY_REMEDY,
                 warn=True,
             )
@@ -86,12 +90,12 @@ def budgets(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "W001",
                 subject,
-                f"cannot be computed ({b.sync_failed}): no eviction is ever allowed.",
-                "Let it select pods of one controller with a scale, or use minAvailable as a "
-                "number.",
+                f"cannot be computed ({b.sync_failed}), so it never allows an eviction.",
+                "Select the pods of a single controller that has a scale subresource, or set "
+                "minAvailable to an integer.",
             )
         elif never_allows(b):
-            asked = (
+            required = (
                 f"{b.desired_healthy} of {b.expected} pods"
                 if b.observed
                 else f"minAvailable {b.min_available} of {len(b.selected)} pods"
@@ -101,7 +105,7 @@ def budgets(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "W001",
                 subject,
-                f"asks for {asked}: no eviction is ever allowed.",
+                f"requires {required}, so it never allows an eviction.",
                 "Add a replica, or allow maxUnavailable: 1.",
             )
         elif b.expected and b.allowed <= 0:
@@ -109,16 +113,20 @@ def budgets(facts: Facts) -> Iterator[Finding]:
 
 
 def _forecast(moves: DrainForecast, b: DisruptionBudget, subject: str) -> Iterator[Finding]:
-    """Yield the finding about a budget whose pods the plan moves, and how the plan handles it."""
-    seen = moves.budgets.get(f"{b.namespace}/{b.name}")
-    if seen is not None:
-        done = f" The plan resolves it: {RESOLUTIONS[seen.resolution]}." if seen.resolution else ""
+    """Yield the finding for a PDB whose pods the plan moves, including the planned resolution."""
+    forecast = moves.budgets.get(f"{b.namespace}/{b.name}")
+    if forecast is not None:
+        resolution = (
+            f" The plan resolves it: {RESOLUTIONS[forecast.resolution]}."
+            if forecast.resolution
+            else ""
+        )
         yield finding(
             "W001",
             subject,
-            seen.message + done,
-            seen.remedy or "None needed.",
-            warn=bool(seen.resolution),
+            forecast.message + resolution,
+            forecast.remedy or "No action is required.",
+            warn=bool(forecast.resolution),
         )
     elif any(o.subject == subject for o in moves.others):
         return  # PAWL-W103 reports it
@@ -130,39 +138,40 @@ def _used_up(b: DisruptionBudget, subject: str) -> Finding:
     return finding(
         "W006",
         subject,
-        f"allows no eviction now: {b.healthy} pods are healthy, {b.desired_healthy} are needed.",
-        "Fix its pods; a drain waits until it allows one.",
+        f"currently allows no eviction: {b.healthy} pods are healthy, and it requires "
+        f"{b.desired_healthy}.",
+        "Fix its pods. A drain waits until the PDB allows an eviction.",
         warn=True,
     )
 
 
-@check(W002="two disruption budgets select one pod")
+@check(W002="several PodDisruptionBudgets select the same pod")
 def overlapping(facts: Facts) -> Iterator[Finding]:
-    """Find pods with several disruption budgets: the Eviction API answers 500 for them forever."""
+    """Report pods with several PDBs, for which the Eviction API always returns HTTP 500."""
     if not facts.touches_nodes:
         return
-    counted = Counter(pod for b in facts.state.budgets for pod in set(b.selected))
-    for pod, times in sorted(counted.items()):
-        seen = facts.moves.pods.get(pod) if facts.moves is not None else None
-        if facts.moves is not None and facts.moves.known and seen is None:
-            continue  # it does not move
+    counts = Counter(pod for b in facts.state.budgets for pod in set(b.selected))
+    for pod, times in sorted(counts.items()):
+        forecast = facts.moves.pods.get(pod) if facts.moves is not None else None
+        if facts.moves is not None and facts.moves.known and forecast is None:
+            continue  # The pod is not evicted.
         if times > 1:
-            resolved = seen is not None and bool(seen.resolution)
+            resolved = forecast is not None and bool(forecast.resolution)
             names = sorted(
                 f"{b.namespace}/{b.name}" for b in facts.state.budgets if pod in b.selected
             )
             yield finding(
                 "W002",
                 f"pod {pod}",
-                f"is selected by {times} disruption budgets ({', '.join(names)}), so it can never "
-                "be evicted."
+                f"is selected by {times} PodDisruptionBudgets ({', '.join(names)}), so it can "
+                "never be evicted."
                 + (f" The plan resolves it: {RESOLUTIONS['surge']}." if resolved else ""),
-                "None needed." if resolved else "Leave one budget for it.",
+                "No action is required." if resolved else "Make only one PDB select this pod.",
                 warn=resolved,
             )
 
 
-@check(W003="a workload is degraded already", W005="a workload has a single replica")
+@check(W003="a workload is already degraded", W005="a workload has a single replica")
 def workloads(facts: Facts) -> Iterator[Finding]:
     """Find workloads that are already unhealthy, and single replicas that a drain takes down."""
 
@@ -191,8 +200,8 @@ def workloads(facts: Facts) -> Iterator[Finding]:
             yield finding(
                 "W005",
                 subject,
-                "has a single replica: it is down while its node is drained.",
-                "Run two replicas, or announce it.",
+                "has a single replica, so it is down while its node is drained.",
+                "Run two replicas, or announce the downtime.",
                 warn=True,
             )
 
@@ -220,7 +229,7 @@ def _reported_elsewhere(facts: Facts, workload: str) -> bool:
     return not backends.isdisjoint(facts.moves.unhealthy.get(workload, ()))
 
 
-@check(W004="a webhook that fails closed hangs on one node")
+@check(W004="a fail-closed webhook has no redundant backend")
 def webhooks(facts: Facts) -> Iterator[Finding]:
     """Find webhooks that fail closed and whose backend is down, or runs on a single node.
 
