@@ -207,7 +207,8 @@ def programs(facts: Facts) -> Iterator[Finding]:
                     "H011",
                     subject,
                     f"runs a binary (SHA-256 {running[:12]}…) that differs from the {version} "
-                    f"binary on disk ({expected[:12] or 'none'}), so pawl could not roll back to it.",
+                    f"binary on disk ({expected[:12] or 'none'}), so pawl could not roll back to "
+                    "it.",
                     "Restore the running binary (copy it from /proc/PID/exe), or restart the "
                     "component with the file on disk. The systemd unit must start the binary "
                     "directly or `exec` it.",

@@ -38,7 +38,8 @@ def unknown_to_kubeadm(facts: Facts) -> Iterator[Finding]:
             "H017",
             "ConfigMap kube-system/kubeadm-config",
             f"lacks these flags or has different values: {details}. This upgrade keeps them, but "
-            "new control plane nodes would not get them, and a manual `kubeadm upgrade` drops them.",
+            "new control plane nodes would not get them, and a manual `kubeadm upgrade` drops "
+            "them.",
             "Run `kubectl -n kube-system edit configmap kubeadm-config`. Add the flags to each "
             "component's `extraArgs`, and the files that they use to `extraVolumes`.",
             warn=True,
