@@ -179,7 +179,7 @@ def there_and_back(path: Path, after: re.Pattern[str]) -> bool:
         way, ids = found.taken.way, ["", *(s.id for s in plan.steps)]
         kept = [names[i] for i in ids[: ids.index(way.kept) + 1] if i in names]
         wanted = stood[kept[-1] if kept else ""]
-        if "API servers stay" in way.exit.how:
+        if "API servers keep their version" in way.exit.how:
             wanted = wanted | {k: v for k, v in stood[name].items() if k[0] == "kube-apiserver"}
         if not go_back(path, name, found, wanted):
             return False

@@ -199,7 +199,7 @@ def test_nospace_stops_the_roll_before_a_member_is_touched(etcd_cluster: Cluster
     try:
         run.go()
         assert run.finish() == 4, run.said()
-        told = "etcd alarm NOSPACE is raised: clear its cause and disarm it first"
+        told = "etcd alarm NOSPACE is active: fix its cause and disarm it first"
         assert told in run.told(), run.said()
         assert run.done("stop") == []
         refused = cluster.operator().once(lambda d: d.returncode == 2, "plan", *WAY_THERE)

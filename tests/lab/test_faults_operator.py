@@ -276,12 +276,13 @@ def test_a_host_that_tells_a_clock_an_hour_off_is_refused(etcd_cluster: Cluster)
     try:
         refused = cluster.operator().once(lambda d: d.returncode == 2, "plan", *WAY_THERE)
         told = re.search(
-            r"PAWL-H005 host etcd-2: is \+(\d+\.\d) s off \(limit 1\.0 s\)\.", refused.stderr
+            r"PAWL-H005 host etcd-2: has a clock offset of \+(\d+\.\d) s \(limit 1\.0 s\)\.",
+            refused.stderr,
         )
         assert told, refused.stderr
         # Exact to half of what the answer took.
         assert float(told[1]) == pytest.approx(3600, abs=30)
-        assert "Set up time synchronisation" in refused.stderr
+        assert "Set up time synchronization" in refused.stderr
     finally:
         cluster.ssh("etcd-2", f"rm {fake}")
 

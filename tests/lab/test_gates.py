@@ -200,7 +200,7 @@ def test_a_fault_on_a_new_node_alone_takes_it_back(
     assert [p["by"] for p in pauses] == ["gates"], run.said()
     why = str(pauses[0]["why"])
     assert why.startswith("A metric check failed: http 5xx of pawl-lab/DaemonSet/edge"), why
-    assert "The way back is open" in why
+    assert "A rollback is available" in why
     assert not [e for e in run.seen if swapped("worker-2")(e)], "it went on"
     assert kubelets(pawl) == dict.fromkeys(WORKERS, OLD), run.said()
     page, data = report(pawl, str(pauses[0]["run"]), tmp_path)

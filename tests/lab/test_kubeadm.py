@@ -229,7 +229,7 @@ def test_no_request_fails_behind_a_balancer_that_only_asks_readyz(
         pawl.whole()
         pawl.plan("--to", "1.37.0", "--only", "control-plane", approve=("plan",))
         told = {s["disruption"] for s in pawl.steps if "/swap/" in s["id"]}
-        assert told == {"none: it leaves the load balancer by its shutdown delay of 5 s"}
+        assert told == {"none: the load balancer removes the server during its 5 s shutdown delay"}
         run = PawlRun(pawl, "--no-wait")
         assert run.finish() == 1, run.said()
         assert "needs the approval control-plane-finish" in run.why()

@@ -67,7 +67,7 @@ def test_a_calendar_keeps_caps_windows_and_the_order_of_waves(
     for entry in entries:
         member = by_name[entry.cluster]
         if entry.begins is None:
-            held = [e for e in entries if e.begins is None and "No window within a year" in e.why]
+            held = [e for e in entries if e.begins is None and "within a year" in e.why]
             assert entry.why
             assert member.schedule.windows[0].lasts < member.seconds or held
             continue

@@ -157,7 +157,7 @@ async def test_a_cni_that_does_not_come_up_stops_the_run_and_goes_back() -> None
     cluster.world.add_ons[CILIUM.workload].broken.add("1.18.3")
     ended = await drive(cluster, planned(cluster, UP))
     assert ended.outcome == "failed"
-    assert "The way back is open: cilium goes back to 1.17.9" in ended.why
+    assert "A rollback is available: cilium is rolled back to 1.17.9" in ended.why
     assert versions(cluster)["kube-apiserver"] == {"1.36.0"}
     assert "PAWL-N012" in {f.code for f in planned(cluster, UP).findings}
     await rolled_back(cluster)
@@ -171,7 +171,7 @@ async def test_kubeadms_go_back_to_their_images_and_forward_again() -> None:
     cluster.world.add_ons[KUBE_PROXY].broken.add("1.37.0")
     assert (await drive(cluster, planned(cluster, UP))).outcome == "failed"
     back = await rolled_back(cluster)
-    assert render.what(back) == "kube-proxy -> its old image, coredns -> its old image"
+    assert render.what(back) == "kube-proxy -> previous image, coredns -> previous image"
     assert releases(cluster) == before
     cluster.world.add_ons[KUBE_PROXY].broken.clear()
     assert (await drive(cluster, planned(cluster, UP), run="run-2")).outcome == "done"
@@ -228,7 +228,7 @@ async def test_what_cannot_be_upgraded_refuses_the_plan() -> None:
     del add_ons["dns/DaemonSet/cache"]
     with pytest.raises(Refused) as refused:
         planned(cluster, UP)
-    for said in ("is not rolled out (0 of 3", "whose tag is no version", "is not in the cluster"):
+    for said in ("is not rolled out (0 of 3", "tag that is not a version", "is not in the cluster"):
         assert said in str(refused.value)
 
 

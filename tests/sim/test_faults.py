@@ -407,8 +407,8 @@ async def test_the_upgrade_goes_on_without_a_worker_that_has_died(at: tuple[str,
     ended = await drive(cluster, plan)
     assert ended.outcome in ("failed", "paused")
     assert (
-        "To go on without worker-3, which does not answer: `kubectl delete node worker-3`, take "
-        "worker-3 out of `hosts` in pawl.yaml, then `pawl abort` and `pawl plan --to 1.37.0 --only "
+        "To continue without the unreachable worker-3: run `kubectl delete node worker-3`, remove "
+        "worker-3 from `hosts` in pawl.yaml, then run `pawl abort` and `pawl plan --to 1.37.0 --only "
         "nodes`."
     ) in ended.why
     del cluster.world.hosts["worker-3"], cluster.world.nodes["worker-3"]
@@ -994,7 +994,9 @@ async def test_a_regression_in_the_soak_stops_before_the_gate() -> None:
     assert "etcd on etcd-2 has crashed and restarted" in ended.why
     assert "pawl rollback" in ended.why
     told = report.build(plan, cluster.journal.events(RUN), None)
-    assert any("The way back is open: etcd members go back to 3.5.33" in n for n in told.notes)
+    assert any(
+        "A rollback is available: etcd members are rolled back to 3.5.33" in n for n in told.notes
+    )
 
 
 @virtual

@@ -191,7 +191,10 @@ async def test_worse_latency_on_the_canary_stops_the_roll_and_names_the_way_back
     assert roll.swapped == 1, "only the canary"
     assert "http latency of shop/DaemonSet/web is 1" in ended.why
     assert "on old nodes (+" in ended.why
-    assert "The way back is open: Nodes go back to kubelet 1.36.0" in ended.why
+    assert (
+        "A rollback is available: Nodes are drained again and rolled back to kubelet 1.36.0"
+        in ended.why
+    )
     assert "pawl rollback" in ended.why
     kept = [e for e in roll.events if isinstance(e, Evidence) and e.name == "gates"]
     assert kept

@@ -109,12 +109,12 @@ async def test_a_server_that_goes_back_has_no_flag_that_its_old_binary_refuses()
 async def test_a_plan_tells_who_is_refused_and_what_is_written() -> None:
     cluster = behind(40.0)
     text = render.text(planned(cluster, CONTROL_PLANE))
-    assert "drained before the stop" not in text
+    assert "the server is drained first" not in text
     first, second, _ = (line for line in text.splitlines() if "disruption" in line)
     assert "new connections may be refused for up to 40 s" in first
-    assert "leaves the load balancer by its shutdown delay of 40 s" in second
+    assert "removes the server during its 40 s shutdown delay" in second
     assert (
-        "Written into kube-apiserver's manifest on cp-1, cp-2, cp-3, which has none of it: "
+        "Adds these missing settings to the kube-apiserver manifest on cp-1, cp-2, cp-3: "
         "--shutdown-delay-duration=40s, --shutdown-watch-termination-grace-period=2s, "
         "terminationGracePeriodSeconds: 70.\n"
     ) in text
@@ -124,7 +124,7 @@ async def test_a_plan_tells_who_is_refused_and_what_is_written() -> None:
     ("delay", "told"),
     [
         ((), "new connections may be refused for up to 20 s"),
-        (("--shutdown-delay-duration=20s",), "it leaves the load balancer by its shutdown delay"),
+        (("--shutdown-delay-duration=20s",), "removes the server during its 20 s shutdown delay"),
     ],
 )
 def test_so_it_does_where_a_server_restarts_with_its_etcd_member(
@@ -135,7 +135,7 @@ def test_so_it_does_where_a_server_restarts_with_its_etcd_member(
         plan = planned(behind(20.0, *delay), replace(UP, kubernetes="", only=("etcd",)))
         swaps = [s.disruption for s in plan.steps if "/swap/" in s.id]
         assert len(swaps) == 3
-        assert all(f"the API server beside it restarts: {told}" in swap for swap in swaps)
+        assert all(f"the API server on the same host restarts: {told}" in swap for swap in swaps)
 
     go()
 
@@ -148,7 +148,7 @@ async def test_a_load_balancer_hides_no_restart_of_the_only_server() -> None:
     [told] = [
         s.disruption for s in planned(cluster, UP).steps if "with the kubelet" in s.disruption
     ]
-    assert told.endswith("restart with the kubelet: the API is down for the restart")
+    assert told.endswith("restart with the kubelet: the API is down during the restart")
 
 
 @virtual

@@ -192,7 +192,7 @@ def test_what_stays_worse_in_a_soak_is_a_regression(
         ended = await drive(cluster, planned(cluster, ETCD), narrator=narrator)
         assert ended.outcome == "failed"
         assert why in ended.why
-        assert "The way back is open: etcd members go back to 3.5.33" in ended.why
+        assert "A rollback is available: etcd members are rolled back to 3.5.33" in ended.why
         assert versions(cluster)["etcd"] == {"3.5.33", "3.6.14"}, "before the last member"
 
     go()

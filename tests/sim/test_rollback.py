@@ -168,7 +168,7 @@ def test_a_machine_that_a_killed_run_has_left_down_is_the_one_reason_against_a_p
         with pytest.raises(Refused) as refused:
             way(cluster, plan, ids[0]) if goes == "back" else planned(cluster, target)
         (reason,) = refused.value.reasons
-        assert reason.startswith(f"PAWL-P004 {step.rpartition('/')[2]} was taken out of service")
+        assert reason.startswith(f"PAWL-P004 {step.rpartition('/')[2]} was left out of service")
         assert "pawl abort" in reason
 
     go()

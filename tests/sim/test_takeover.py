@@ -89,7 +89,9 @@ def test_a_wrong_clock_takes_the_cluster_from_nobody(offset: float, allowed: boo
         ended = await drive(cluster, plan, holder="first")
         assert (ended.outcome, cluster.world.violations) == ("done", []), ended.why
         await others[0]
-        assert ("first is working on this cluster" if allowed else "s off (limit") in told[0]
+        assert ("first is working on this cluster" if allowed else "has a clock offset of") in told[
+            0
+        ]
 
     go()
 

@@ -468,7 +468,7 @@ async def test_a_stubborn_node_stays_behind_and_the_rest_goes_on(way: str) -> No
     target = replace(nodes_only(cluster), node_strategy=way)
     ended = await drive(cluster, nodes_planned(cluster, target))
     assert ended.outcome == "done", ended.why
-    assert "1 node stays behind, closed and old." in ended.why
+    assert "1 node remains cordoned at the old version." in ended.why
     assert "drain of worker-2 timed out after" in ended.why
     assert "is terminating (grace period 30 s)" in ended.why
     (left,) = [e for e in cluster.journal.events(RUN) if isinstance(e, Quarantined)]

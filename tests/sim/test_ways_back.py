@@ -231,7 +231,7 @@ def test_every_way_back_leads_where_it_says_after_every_step(name: str) -> None:
                     taken[key] = await led_to(cluster.copied(), found, way)
                 kept = before_part(plan, way.kept) if way.restores else way.kept
                 expected = stood[kept]
-                if "API servers stay" in way.exit.how:
+                if "API servers keep their version" in way.exit.how:
                     expected = with_servers_of(expected, nearer)
                 assert taken[key] == expected, (steps, way)
                 nearer = expected

@@ -155,7 +155,9 @@ async def stopped_by_its_window(session: SimSession) -> str:
     stamp = {"at": session.clock.now(), "run": RUN}
     session.journal.append(RunStarted(plan=digest, operator="o", **stamp))
     session.journal.append(StepStarted(step=made.steps[0].id, attempt=1, **stamp))
-    session.journal.append(RunEnded(outcome="waiting", why="No window is open.", **stamp))
+    session.journal.append(
+        RunEnded(outcome="waiting", why="No maintenance window is open.", **stamp)
+    )
     return digest
 
 

@@ -557,7 +557,7 @@ def test_budgets_that_keep_pods_on_the_only_node_are_named() -> None:
     state = replace(sized(workers=1)(), budgets=budgets)
     facts = Facts(state=state, target=GOAL, config=config(state))
     (told,) = [f for f in checks.run(facts) if f.code == "PAWL-N007"]
-    assert told.message.endswith("holds up the drain: shop/web.")
+    assert told.message.endswith("block the drain: shop/web.")
 
 
 def test_a_healthy_cluster_has_no_findings() -> None:

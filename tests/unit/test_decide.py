@@ -147,7 +147,7 @@ def test_an_interrupted_swap_is_finished_though_another_member_died_meanwhile() 
     sick = tuple(replace(m, healthy=False) if m.host == "etcd-1" else m for m in state.members)
     decision = answer(events, replace(state, members=sick))
     assert started(decision) == SECOND
-    assert "begun before" in decision.why
+    assert "Resuming this unfinished step" in decision.why
 
 
 def test_no_api_server_leaves_while_another_is_out() -> None:
@@ -166,7 +166,7 @@ def test_an_api_server_waits_for_etcd_and_etcd_for_api_servers() -> None:
     servers = tuple(replace(a, ready=a.host != "cp-1") for a in state.api_servers)
     decision = answer(events, replace(state, api_servers=servers))
     assert isinstance(decision, Wait)
-    assert "cp-1 does not serve" in decision.why
+    assert "cp-1 is not serving" in decision.why
 
 
 def test_a_node_that_does_not_come_back_stops_the_roll() -> None:

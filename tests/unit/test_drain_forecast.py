@@ -144,7 +144,7 @@ def test_what_was_not_read_resolves_nothing() -> None:
     assert not moves.known
     assert moves.temporary_changes == ()
     for known in (moves, None):
-        assert found(known, s)["PAWL-W001"].startswith("blocker: asks for 3 of 3 pods")
+        assert found(known, s)["PAWL-W001"].startswith("blocker: requires 3 of 3 pods")
 
 
 @pytest.mark.parametrize(

@@ -42,7 +42,7 @@ def test_a_hop_below_its_floor_is_a_problem() -> None:
 
 def test_an_unknown_minor_cannot_be_passed() -> None:
     _, problems = etcd.hops(Version.parse("3.7.1"), Version.parse("3.9.0"), KNOWN)
-    assert "no release of etcd 3.8 is known" in problems[0]
+    assert "No intermediate release of etcd 3.8 is known" in problems[0]
 
 
 @pytest.mark.parametrize(

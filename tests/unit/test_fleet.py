@@ -202,7 +202,7 @@ def test_a_run_that_waits_for_its_next_window_is_not_done_by_now(tmp_path: Path)
     tomorrow = time.gmtime(time.time() + 24 * HOUR)
     window = {"rule": f"FREQ=YEARLY;BYMONTH={tomorrow.tm_mon};BYMONTHDAY={tomorrow.tm_mday}"}
     site = Site(tmp_path, "dev-1", {"window": [window | {"lasts": 86400}]}).planned().approved()
-    site.began(2, alive=False, ago=30 * HOUR).ended("waiting", "No window is open.")
+    site.began(2, alive=False, ago=30 * HOUR).ended("waiting", "No maintenance window is open.")
     (site.state / NOTE).write_text(f"a/b/c/1/2 {site.run}")
     Site(tmp_path, "prod-1").planned().approved()
     fleet, now = load_fleet(fleet_file(tmp_path)), time.time()
@@ -359,7 +359,7 @@ def test_a_run_whose_process_is_gone_is_not_at_work(
     gone, works = json.loads(capsys.readouterr().out)
     assert (gone["stands"], works["stands"]) == ("stopped", "at work")
     given = f"--config {tmp_path}/dev-1/pawl.yaml --fleet {tmp_path}/fleet.yaml"
-    assert f"It goes on where the cluster stands: pawl run {given} run-dev-1." in gone["why"]
+    assert f"To continue, run: pawl run {given} run-dev-1." in gone["why"]
 
 
 @pytest.mark.anyio

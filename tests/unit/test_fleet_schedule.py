@@ -40,7 +40,7 @@ def test_a_cluster_is_changed_only_when_its_windows_and_the_fleets_are_open() ->
     for closed in ("2026-12-23 22:30", "2026-12-27 22:30"):
         found = held(schedule, HOUR, berlin(closed))
         assert found is not None
-        assert found.why.startswith("No window is open. The run begins on Sat")
+        assert found.why.startswith("No maintenance window is open. The run begins on Sat")
 
 
 def test_a_fleets_freeze_is_in_its_own_zone_else_in_that_of_each_cluster() -> None:

@@ -278,7 +278,7 @@ def test_times_of_earlier_runs_are_used_and_the_configuration_comes_first() -> N
     fixed = config(state, policy=PolicyConfig(durations={"swap-api-server": 30.0}))
     told = planner.plan(state, first.target, fixed, experience=known)
     assert (told.step(step).seconds, told.step(step).seconds_from) == (30.0, "setting")
-    assert "Predicted times: 3 steps by policy.durations." in render.text(told)
+    assert "Predicted times: 3 steps from policy.durations." in render.text(told)
     assert "Predicted times" not in render.text(first)
 
 

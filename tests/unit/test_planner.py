@@ -141,8 +141,8 @@ def test_an_online_downgrade_lowers_the_storage_version_first() -> None:
 @pytest.mark.parametrize(
     ("state", "target", "why"),
     [
-        (cluster(etcd="3.5.33"), "3.4.45", "no online downgrade from 3.5 to 3.4"),
-        (cluster(etcd="3.7.1"), "3.5.33", "no online downgrade from 3.7 to 3.5"),
+        (cluster(etcd="3.5.33"), "3.4.45", "not support an online downgrade from 3.5 to 3.4"),
+        (cluster(etcd="3.7.1"), "3.5.33", "not support an online downgrade from 3.7 to 3.5"),
         (cluster(etcd="3.6.14"), "3.5.30", "downgrade to 3.5.32 or newer"),
     ],
 )
@@ -154,7 +154,7 @@ def test_a_downgrade_that_etcd_does_not_offer_is_refused(
 
 def test_a_downgrade_replaces_no_machines() -> None:
     target = Target(etcd="3.5.33", etcd_strategy="replace")
-    assert "must not exchange snapshots" in refused(cluster(etcd="3.6.14"), target)
+    assert "must not send each other snapshots" in refused(cluster(etcd="3.6.14"), target)
 
 
 def test_a_cut_downgrade_goes_on_or_is_cancelled() -> None:
@@ -222,7 +222,7 @@ def test_every_restart_of_an_api_server_says_what_a_moving_address_costs() -> No
     balancer = LoadBalancerConfig(kind="address", address="198.18.0.10")
     moving = replace(config(state), load_balancer=balancer)
     alone = api_stops.disruption("cp-1", state, moving)
-    assert "writes that are under way fail" in alone
+    assert "in-flight writes fail" in alone
     assert alone in api_stops.with_others("it restarts with the kubelet", "cp-1", state, moving)
 
 
@@ -298,7 +298,7 @@ def test_a_replaced_control_plane_adds_before_it_takes_away() -> None:
 
 def test_replacing_without_emulation_is_refused() -> None:
     target = Target(kubernetes="1.37.0", control_plane_strategy="replace", two_step=False)
-    assert "beside API servers of 1.36" in refused(cluster(), target)
+    assert "against 1.36 API servers" in refused(cluster(), target)
 
 
 def test_a_chain_takes_workers_along_only_when_the_policy_asks() -> None:
@@ -328,7 +328,7 @@ def test_no_member_and_no_server_is_taken_back_while_others_go_up() -> None:
     assert "choose 3.6.15 or newer" in refused(ahead, WHOLE)
     ahead = edits.api_server(cluster(), "cp-2", version="1.37.1", emulation_version="1.37")
     assert "choose 1.37.1 or newer" in refused(ahead, WHOLE)
-    assert "leave out --only nodes" not in refused(ahead, WHOLE)
+    assert "omit --only nodes" not in refused(ahead, WHOLE)
     goes_on = made(ahead, Target(kubernetes="1.37.1"))
     assert "control-plane/1.37.1/kube-scheduler/cp-2" in ids(goes_on)
 
@@ -389,7 +389,7 @@ def test_old_nodes_are_closed_before_the_first_is_drained() -> None:
 
 def test_kubelets_never_pass_the_api_servers() -> None:
     text = refused(cluster(), Target(kubernetes="1.37.0", only=("nodes",)))
-    assert "upgrade the control plane first" in text
+    assert "Upgrade the control plane first" in text
 
 
 def test_one_pool_alone() -> None:
@@ -452,7 +452,7 @@ def test_the_exit_of_a_downgrade_closes_with_its_last_member() -> None:
     the_plan = made(state, Target(etcd="3.5.33", only=("etcd",)))
     exits = [s.exit.name for s in the_plan.steps if "swap" in s.id or "converge" in s.id]
     assert exits == ["downgrade-cancel", "downgrade-cancel", "upgrade", "upgrade"]
-    assert "forward to 3.6.14" in the_plan.steps[-1].exit.how
+    assert "upgraded to 3.6.14 again" in the_plan.steps[-1].exit.how
 
 
 def test_a_control_plane_on_new_machines_goes_back_by_the_old_binary_while_it_emulates() -> None:

@@ -43,7 +43,7 @@ def test_the_text_holds_every_step_finding_gate_and_the_digest() -> None:
         assert step.risk in text
     assert "PAWL-W005" in text
     assert "Point of no return etcd-last-member" in text
-    assert "way back   old-binary" in text
+    assert "rollback   old-binary" in text
     assert PLAN.digest in text
     assert "Kubernetes 1.36.0 -> 1.37.0, etcd 3.5.33 -> 3.6.14" in text
 

@@ -566,7 +566,7 @@ def test_the_list_of_runs_names_the_command_that_goes_on(
 
 
 def test_a_run_at_work_is_told_from_one_whose_process_has_died(desk: Desk, busy: FileLock) -> None:
-    assert "It goes on where the cluster stands: pawl run run-1." in desk.pawl("runs")[1]
+    assert "To continue, run: pawl run run-1." in desk.pawl("runs")[1]
     busy.note(LockNote(holder=holder(), run="run-1"))
     assert "running: between two steps" in desk.pawl("runs")[1]
     code, _, err = desk.pawl("rollback")

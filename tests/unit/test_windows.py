@@ -112,20 +112,20 @@ def test_each_opening_is_looked_at_once() -> None:
 @pytest.mark.parametrize(
     ("rule", "more", "why"),
     [
-        ("every Saturday", {}, "is no rule of days"),
-        ("FREQ=SECONDLY", {}, "is no rule of days"),
+        ("every Saturday", {}, "is not a supported rule"),
+        ("FREQ=SECONDLY", {}, "is not a supported rule"),
         ("FREQ=WEEKLY;BYDAY=XX", {}, "cannot be read"),
-        ("FREQ=YEARLY;BYMONTH=2;BYMONTHDAY=30", {}, "never happens"),
-        ("FREQ=DAILY;BYMONTH=2;BYMONTHDAY=30", {}, "never happens"),
-        ("FREQ=DAILY;INTERVAL=7;BYDAY=SU", {}, "never happens"),
-        ("FREQ=DAILY;UNTIL=20200101", {}, "never happens"),
-        ("FREQ=WEEKLY;INTERVAL=0", {}, "INTERVAL is a number from 1 on"),
-        ("FREQ=MONTHLY;INTERVAL=-1;BYDAY=1SA", {}, "INTERVAL is a number from 1 on"),
-        ("FREQ=WEEKLY;BYDAY=SA;COUNT=9", {}, "name the day from which COUNT counts"),
-        ("FREQ=DAILY\nRDATE:20270101T000000", {}, "is no rule of days"),
-        ("FREQ=DAILY", {"zone": "Mars/Olympus"}, "is no time zone"),
-        ("FREQ=DAILY", {"zone": "../../etc/passwd"}, "is no time zone"),
-        ("FREQ=DAILY", {"first": "Monday"}, "is no day"),
+        ("FREQ=YEARLY;BYMONTH=2;BYMONTHDAY=30", {}, "never matches a date"),
+        ("FREQ=DAILY;BYMONTH=2;BYMONTHDAY=30", {}, "never matches a date"),
+        ("FREQ=DAILY;INTERVAL=7;BYDAY=SU", {}, "never matches a date"),
+        ("FREQ=DAILY;UNTIL=20200101", {}, "never matches a date"),
+        ("FREQ=WEEKLY;INTERVAL=0", {}, "INTERVAL must be at least 1"),
+        ("FREQ=MONTHLY;INTERVAL=-1;BYDAY=1SA", {}, "INTERVAL must be at least 1"),
+        ("FREQ=WEEKLY;BYDAY=SA;COUNT=9", {}, "COUNT needs a start date"),
+        ("FREQ=DAILY\nRDATE:20270101T000000", {}, "is not a supported rule"),
+        ("FREQ=DAILY", {"zone": "Mars/Olympus"}, "is not a time zone"),
+        ("FREQ=DAILY", {"zone": "../../etc/passwd"}, "is not a time zone"),
+        ("FREQ=DAILY", {"first": "Monday"}, "is not a date"),
     ],
 )
 def test_a_mistake_in_a_window_is_told(rule: str, more: dict[str, str], why: str) -> None:
@@ -187,7 +187,7 @@ def test_a_schedule_within_another_is_open_when_both_are() -> None:
 def test_a_mistake_in_a_freeze_is_told() -> None:
     assert list(freeze_mistakes(TRADE)) == []
     (told,) = freeze_mistakes(Freeze(begin="2027-01-02", until="2027-01-01", reason="x"))
-    assert "is before its beginning" in told
+    assert "is before the start" in told
     (told,) = freeze_mistakes(Freeze(begin="soon", until="later", reason="x"))
     assert "write 2027-01-31" in told
 
@@ -218,9 +218,9 @@ def test_a_run_that_is_a_little_too_long_for_its_windows_is_told_so() -> None:
     assert found is not None
     assert found.until == at("2027-10-30 20:00")
     assert found.why == (
-        "No window is open. The run begins on Sat 2027-10-30 22:00 CEST. No window before is "
-        "open for 8 h 30 min, which it is predicted to take: lengthen policy.window, plan less at "
-        'once (--only, --pool), or give the order to run now: pawl run --now "REASON".'
+        "No maintenance window is open. The run begins on Sat 2027-10-30 22:00 CEST. No window before is "
+        "open for 8 h 30 min, which it is predicted to take. Extend policy.window, plan a smaller "
+        'upgrade (--only, --pool), or override the schedule: pawl run --now "REASON".'
     )
     frozen = Freeze(begin="2027-01-06", until="2027-03-06", reason="Moving house")
     later = held(Schedule(windows=(nights,), freezes=(frozen,)), HOUR, at("2027-01-07"))
@@ -250,6 +250,6 @@ def test_a_freeze_may_have_no_end_in_sight() -> None:
     assert found is not None
     assert found.until is None
     assert found.why == (
-        "Frozen until Fri 9999-12-31 00:00 CET: Sold. No window within a year is open: correct the "
-        'windows and freezes, or give the order to run now: pawl run --now "REASON".'
+        "Frozen until Fri 9999-12-31 00:00 CET: Sold. No maintenance window opens within a year. Correct the "
+        'windows and freezes, or override the schedule: pawl run --now "REASON".'
     )

@@ -72,7 +72,7 @@ def test_what_cannot_be_read_for_a_while_ends_no_run_that_waits_for_its_window(
         screen = Screen("table")
         if lost.endswith("ran"):  # `pawl resume` has worked until the window closed
             site.file.write_text(f"{whole}hosst: []")
-            said.append("waiting: No window is open.")
+            said.append("waiting: No maintenance window is open.")
         await in_windows("", site.file, screen, wait=True, probe=False, every=0.0)
 
     with pytest.raises(KeyboardInterrupt):
@@ -80,7 +80,7 @@ def test_what_cannot_be_read_for_a_while_ends_no_run_that_waits_for_its_window(
     why = f"the journal {journal} cannot be" if lost == "journal" else "did you mean `hosts`?"
     assert said[1].startswith("waiting until this is mended: ")
     assert why in said[1]
-    assert all(said[n].startswith("waiting: No window is open.") for n in (0, 2))
+    assert all(said[n].startswith("waiting: No maintenance window is open.") for n in (0, 2))
 
 
 COMMAND = """

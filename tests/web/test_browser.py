@@ -121,7 +121,7 @@ def test_a_plan_is_approved_without_any_script(fleet: Fleet) -> None:
             browser.click(".needs .button")
             browser.type("#answer [name=why]", "CHG-4711")
             browser.click("#answer button")
-            browser.until("may begin now")
+            browser.until("Ready to start")
         finally:
             browser.close()
     assert view_of(pays.journal, "").approved(pays.plan.digest, "plan")

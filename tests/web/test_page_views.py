@@ -61,7 +61,7 @@ def test_what_needs_somebody_comes_first_with_its_sentence(tmp_path: Path) -> No
             for words in (
                 f"The plan needs an approval: pawl approve --config {asks.file} "
                 f"{asks.plan.digest[:12]}.",
-                f"It goes on where the cluster stands: pawl run --config {cut.file} {cut.run}.",
+                f"To continue, run: pawl run --config {cut.file} {cut.run}.",
                 "The disk is full.",
                 "2 of 9 pods moved.",
                 "The run begins on" if far else "",
@@ -85,7 +85,7 @@ def test_a_plan_is_approved_by_name_with_a_reason_and_run(tmp_path: Path) -> Non
             form = {"plan": digest, "name": "plan", "why": "CHG-4711", "run": "yes"}
             answer = await client.post("/cluster/shop/approve", data=form)
             assert (answer.status_code, answer.headers["location"]) == (303, "/cluster/shop")
-            assert "may begin now" in (await client.get("/")).text
+            assert "Ready to start" in (await client.get("/")).text
 
     anyio.run(go)
     (given,) = site.journal.events("")
@@ -553,7 +553,7 @@ def test_what_a_replaced_container_ran_can_be_started_again(tmp_path: Path) -> N
 
     async def go() -> None:
         async with asked(tmp_path, launcher) as client:
-            assert "No pawl on this machine runs it" in (await client.get("/")).text
+            assert "No local pawl process is running it" in (await client.get("/")).text
             form = {"plan": site.plan.digest, "run": site.run}
             assert (await client.post("/cluster/shop/run", data=form)).status_code == 303
 

@@ -235,7 +235,7 @@ def _may_start(
     if history.failures >= policy.attempts:
         return Halt(
             why=f"{step.id} failed {counted(history.failures, 'time')}. Last error: "
-            f"{history.last_failure} Fix the cause, then run: pawl resume.",
+            f"{history.last_failure} Fix the cause, then run `pawl resume`.",
             outcome="failed",
         )
     # A failure time in the future predates a clock correction, so the delay has already passed.
@@ -293,8 +293,8 @@ def _held_by_gates(
     if now - since >= policy.gates.soak_extension:
         return Halt(
             why=f"{step.id} has waited for {now - since:.0f} s, and the metric checks are still "
-            f"inconclusive: {gates.why} Review them with `pawl verify`. To continue, run: "
-            "pawl resume.",
+            f"inconclusive: {gates.why} Review them with `pawl verify`. To continue, run "
+            "`pawl resume`.",
         )
     return Wait(
         why=f"{step.id} is waiting for conclusive metric checks: {gates.why}",
@@ -310,8 +310,8 @@ def _patiently(
     since = view.waiting_since
     if since is not None and now - since >= policy.recovery_timeout:
         return Halt(
-            why=f"{step.id} has waited for {now - since:.0f} s: {trouble} Fix the cause, then run: "
-            "pawl resume.",
+            why=f"{step.id} has waited for {now - since:.0f} s: {trouble} Fix the cause, then run "
+            "`pawl resume`.",
             outcome="failed",
         )
     why = f"{step.id} is waiting: {trouble}"
