@@ -408,8 +408,8 @@ async def test_the_upgrade_goes_on_without_a_worker_that_has_died(at: tuple[str,
     assert ended.outcome in ("failed", "paused")
     assert (
         "To continue without the unreachable worker-3: run `kubectl delete node worker-3`, remove "
-        "worker-3 from `hosts` in pawl.yaml, then run `pawl abort` and `pawl plan --to 1.37.0 --only "
-        "nodes`."
+        "worker-3 from `hosts` in pawl.yaml, then run `pawl abort` and `pawl plan --to 1.37.0 "
+        "--only nodes`."
     ) in ended.why
     del cluster.world.hosts["worker-3"], cluster.world.nodes["worker-3"]
     cluster.journal.append(Aborted(at=0.0, run=RUN, why="one worker is dead.", by="test"))

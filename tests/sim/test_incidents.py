@@ -193,7 +193,7 @@ async def test_host_that_stays_unreachable_is_the_first_remaining_task() -> None
     cluster.world.on("after", "stop", "cp-1/kube-apiserver", lambda w: w.reboot("cp-1", 9000.0))
     plan = planned(cluster, Target(kubernetes="1.37.0"))
     ended = await drive(cluster, plan)
-    assert ended.why.splitlines()[0].endswith("pawl resume.")
+    assert ended.why.splitlines()[0].endswith("`pawl resume`.")
     report = report_of(cluster, plan)
     assert "left out of service" not in report.verdict.sentence
     assert report.follow_ups[0].startswith("Restore SSH access to host cp-1.")

@@ -603,7 +603,12 @@ LONG = "--shutdown-delay-duration=40s"
 @pytest.mark.parametrize(
     ("has", "kind", "says", "remedy"),
     [
-        ({}, "haproxy", "has no --shutdown-delay", "load balancer: --shutdown-delay-duration=5s, "),
+        (
+            {},
+            "haproxy",
+            "has no --shutdown-delay",
+            "load balancer and set these beforehand: --shutdown-delay-duration=5s, ",
+        ),
         ({}, "health", "has no --shutdown-delay", "=40s, .*, terminationGracePeriodSeconds: 70"),
         ({"grace": 30.0}, "health", "has no --shutdown-delay", "^Set --shutdown-delay-duration=40"),
         ({"flags": (LONG,)}, "health", "is killed 30 s after", "the plan sets it"),

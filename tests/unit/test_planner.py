@@ -143,7 +143,7 @@ def test_an_online_downgrade_lowers_the_storage_version_first() -> None:
     [
         (cluster(etcd="3.5.33"), "3.4.45", "not support an online downgrade from 3.5 to 3.4"),
         (cluster(etcd="3.7.1"), "3.5.33", "not support an online downgrade from 3.7 to 3.5"),
-        (cluster(etcd="3.6.14"), "3.5.30", "downgrade to 3.5.32 or newer"),
+        (cluster(etcd="3.6.14"), "3.5.30", "Downgrade to 3.5.32 or newer"),
     ],
 )
 def test_a_downgrade_that_etcd_does_not_offer_is_refused(
@@ -281,7 +281,7 @@ def test_until_the_finish_the_old_api_server_binary_is_a_plan_away() -> None:
     assert ids(back, "/swap/") == [f"control-plane/1.36.0/swap/cp-{n}" for n in (1, 2, 3)]
     finished = until(state, the_plan, "control-plane/1.37.0/finish/cp-2")
     text = refused(finished, Target(kubernetes="1.36.0", only=("control-plane",)))
-    assert "after the finish" in text
+    assert "already serves a newer minor than 1.36" in text
 
 
 def test_a_replaced_control_plane_adds_before_it_takes_away() -> None:
@@ -325,9 +325,9 @@ def test_a_chain_asks_for_the_releases_that_it_does_not_know() -> None:
 def test_no_member_and_no_server_is_taken_back_while_others_go_up() -> None:
     """Such a plan had no gate: the others went to the new minor without a soak and an approval."""
     ahead = edits.member(cluster(), "etcd-2", version="3.6.15")
-    assert "choose 3.6.15 or newer" in refused(ahead, WHOLE)
+    assert "Choose 3.6.15 or newer" in refused(ahead, WHOLE)
     ahead = edits.api_server(cluster(), "cp-2", version="1.37.1", emulation_version="1.37")
-    assert "choose 1.37.1 or newer" in refused(ahead, WHOLE)
+    assert "Choose 1.37.1 or newer" in refused(ahead, WHOLE)
     assert "omit --only nodes" not in refused(ahead, WHOLE)
     goes_on = made(ahead, Target(kubernetes="1.37.1"))
     assert "control-plane/1.37.1/kube-scheduler/cp-2" in ids(goes_on)
@@ -398,7 +398,9 @@ def test_one_pool_alone() -> None:
     state = replace(state, hosts=gpu)
     the_plan = made(state, Target(kubernetes="1.36.1", only=("nodes",), pool="gpu"))
     assert ids(the_plan, "/swap/") == ["nodes/1.36.1/swap/worker-3"]
-    assert "no pool tpu" in refused(state, Target(kubernetes="1.36.1", only=("nodes",), pool="tpu"))
+    assert "Pool tpu does not exist" in refused(
+        state, Target(kubernetes="1.36.1", only=("nodes",), pool="tpu")
+    )
 
 
 def test_control_plane_kubelets_come_first_and_in_place() -> None:

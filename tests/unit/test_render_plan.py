@@ -70,4 +70,4 @@ def test_what_is_done_and_what_was_spent_shortens_what_is_left() -> None:
 def test_the_table_has_a_line_for_each_step() -> None:
     lines = render.table(PLAN).splitlines()
     assert len(lines) == len(PLAN.steps) + 1
-    assert lines[0].split() == ["#", "STEP", "TIME", "WAY", "BACK", "APPROVAL"]
+    assert lines[0].split() == ["#", "STEP", "TIME", "ROLLBACK", "APPROVAL"]

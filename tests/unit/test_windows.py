@@ -114,7 +114,7 @@ def test_each_opening_is_looked_at_once() -> None:
     [
         ("every Saturday", {}, "is not a supported rule"),
         ("FREQ=SECONDLY", {}, "is not a supported rule"),
-        ("FREQ=WEEKLY;BYDAY=XX", {}, "cannot be read"),
+        ("FREQ=WEEKLY;BYDAY=XX", {}, "cannot be parsed"),
         ("FREQ=YEARLY;BYMONTH=2;BYMONTHDAY=30", {}, "never matches a date"),
         ("FREQ=DAILY;BYMONTH=2;BYMONTHDAY=30", {}, "never matches a date"),
         ("FREQ=DAILY;INTERVAL=7;BYDAY=SU", {}, "never matches a date"),
@@ -189,7 +189,7 @@ def test_a_mistake_in_a_freeze_is_told() -> None:
     (told,) = freeze_mistakes(Freeze(begin="2027-01-02", until="2027-01-01", reason="x"))
     assert "is before the start" in told
     (told,) = freeze_mistakes(Freeze(begin="soon", until="later", reason="x"))
-    assert "write 2027-01-31" in told
+    assert "use 2027-01-31" in told
 
 
 def test_why_something_waits_and_until_when() -> None:
@@ -218,9 +218,10 @@ def test_a_run_that_is_a_little_too_long_for_its_windows_is_told_so() -> None:
     assert found is not None
     assert found.until == at("2027-10-30 20:00")
     assert found.why == (
-        "No maintenance window is open. The run begins on Sat 2027-10-30 22:00 CEST. No window before is "
-        "open for 8 h 30 min, which it is predicted to take. Extend policy.window, plan a smaller "
-        'upgrade (--only, --pool), or override the schedule: pawl run --now "REASON".'
+        "No maintenance window is open. The run begins on Sat 2027-10-30 22:00 CEST. No window "
+        "before is open for 8 h 30 min, which it is predicted to take. Extend policy.window, "
+        "plan a smaller upgrade (--only, --pool), or override the schedule: "
+        'pawl run --now "REASON".'
     )
     frozen = Freeze(begin="2027-01-06", until="2027-03-06", reason="Moving house")
     later = held(Schedule(windows=(nights,), freezes=(frozen,)), HOUR, at("2027-01-07"))
@@ -250,6 +251,6 @@ def test_a_freeze_may_have_no_end_in_sight() -> None:
     assert found is not None
     assert found.until is None
     assert found.why == (
-        "Frozen until Fri 9999-12-31 00:00 CET: Sold. No maintenance window opens within a year. Correct the "
-        'windows and freezes, or override the schedule: pawl run --now "REASON".'
+        "Frozen until Fri 9999-12-31 00:00 CET: Sold. No maintenance window opens within a year. "
+        'Correct the windows and freezes, or override the schedule: pawl run --now "REASON".'
     )

@@ -69,10 +69,10 @@ class Remaining:
         def pace(step: Step) -> float:
             if step.action.fixed_seconds is not None:
                 return 1.0
-            own = planned[step.action.kind]
-            beside = OF_THE_RUN * sum(own) / len(own) if own else 0.0
-            if not beside:
+            same_kind = planned[step.action.kind]
+            prior = OF_THE_RUN * sum(same_kind) / len(same_kind) if same_kind else 0.0
+            if not prior:
                 return run
-            return (beside * run + actual[step.action.kind]) / (beside + sum(own))
+            return (prior * run + actual[step.action.kind]) / (prior + sum(same_kind))
 
         return {s.id: s.seconds * pace(s) for s in self._steps.values()}
