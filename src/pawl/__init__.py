@@ -1,7 +1,7 @@
-"""pawl upgrades self-hosted Kubernetes clusters on VMs one checked step at a time.
+"""pawl upgrades self-hosted Kubernetes clusters on VMs, one verified step at a time.
 
-What Python programs use is imported from here (docs/python.md), and loaded when it is first asked
-for, so that `pawl --version` pays for none of it.
+This module exports the public Python API (docs/python.md). Each name is imported lazily on first
+use, so that `pawl --version` starts quickly.
 """
 
 from __future__ import annotations

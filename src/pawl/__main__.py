@@ -1,4 +1,4 @@
-"""`python -m pawl` is the `pawl` command."""
+"""Entry point for `python -m pawl`, which is equivalent to the `pawl` command."""
 
 from pawl.cli.main import main
 

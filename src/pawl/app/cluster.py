@@ -1,6 +1,7 @@
-"""One cluster as the use cases see it: every port that they need, and no adapter.
+"""The interface through which use cases access a cluster. It exposes ports, never adapters.
 
-`pawl.app.wiring.Session` is one, made of a pawl.yaml; `pawl.simulator.cluster.SimSession` another.
+`pawl.app.wiring.Session` implements it for a real cluster that a pawl.yaml describes, and
+`pawl.simulator.cluster.SimSession` implements it for the simulator.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from pawl.ports.prober import Prober
 class Cluster(Looked, Protocol):
     @property
     def lock(self) -> LocalLock:
-        """Return the lock that lets only one pawl on this machine run something here."""
+        """Return the lock that allows only one local pawl process to change this cluster."""
         ...
 
     @property
@@ -27,13 +28,14 @@ class Cluster(Looked, Protocol):
 
     @property
     def prober(self) -> Prober | None:
-        """Return the prober, None if nothing can measure from outside, as in the simulator."""
+        """Return the availability prober, or None if probing is impossible (in the simulator)."""
         ...
 
     def read_schedule(self) -> None:
-        """Take the windows and freezes that are written now into `config`.
+        """Reload the maintenance windows and change freezes from disk into `config`.
 
-        Raises ConfigError, and keeps those from before, while a file has a mistake.
+        Raises:
+            ConfigError: A file is invalid. The previous schedule stays in effect.
         """
         ...
 
@@ -42,13 +44,13 @@ class Cluster(Looked, Protocol):
         ...
 
     def gathering(self) -> AbstractContextManager[None]:
-        """Ask the Kubernetes API for each list only once until the end of the block.
+        """Cache Kubernetes API list responses until the block ends.
 
-        An observation always reads anew.
+        Observing the cluster always fetches fresh data.
         """
         ...
 
     @property
     def packers(self) -> tuple[PackRunner, ...]:
-        """Return the verification packs of `policy.packs`."""
+        """Return a runner for each verification pack configured in `policy.packs`."""
         ...

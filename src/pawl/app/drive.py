@@ -1,4 +1,4 @@
-"""One run of one plan: with the packs around it, the prober beside it, and a way to stop it."""
+"""Execute one run of a plan, with its verification packs, the prober and stop requests."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ from pawl.ports.prober import Prober
 from pawl.rules.run_view import ENDED, WAITING
 
 Orders = Callable[[Stop, anyio.CancelScope], Coroutine[Any, Any, None]]
-"""Listens to whoever may stop a run, for as long as it goes: `Stop.ask` ends it at the next safe
-point, and cancelling the scope at once, which is safe too."""
+"""A task that listens for stop requests during a run. Calling `Stop.ask` ends the run at the next
+safe point. Canceling the scope ends it immediately, which is also safe."""
 
 
 async def no_orders(_: Stop, __: anyio.CancelScope) -> None:
-    """Give no orders: the run is stopped by the journal alone (`pawl pause`, `pawl abort`)."""
+    """Ignore stop requests. `pawl pause` and `pawl abort` still work, through the journal."""
 
 
 async def drive(
@@ -45,12 +45,20 @@ async def drive(
     checked: bool = False,
     hook: EffectHook | None = None,
 ) -> Result:
-    """Run the plan as `run` (a new id, or one that goes on) until it is done or cannot go on.
+    """Execute a plan until it completes or cannot continue. All plans run through this function.
 
-    `wait`: at a point of no return for its approval. `checked`: with the verification packs; they
-    never stand in the way of an abort or a way back. `hook` as in `Runner`.
+    Args:
+        cluster: The cluster to change.
+        plan: The plan to execute.
+        run: A new run ID, or the ID of a run to resume.
+        progress: Receives progress updates.
+        orders: Listens for stop requests while the run is active.
+        wait: Whether to wait for approval at a point of no return.
+        checked: Whether to run the verification packs. They never block an abort or a rollback.
+        hook: Passed to `Runner`.
 
-    Every plan is executed through this function, which raises `Refused` unless it can verify it.
+    Raises:
+        Refused: The plan could not be verified.
     """
     of_this_cluster(plan, cluster.config.cluster)
     aborting = bool(view_of(cluster.journal, run).aborted)
@@ -77,9 +85,9 @@ async def drive(
     try:
         async with anyio.create_task_group() as group:
             group.start_soon(orders, stop, group.cancel_scope)
-            during = packs.During(cluster, run)
-            for packer in cluster.packers if checked else ():
-                group.start_soon(packer.repeat, during.hear, cluster.clock.sleep)
+            recorder = packs.During(cluster, run)
+            for pack_runner in cluster.packers if checked else ():
+                group.start_soon(pack_runner.repeat, recorder.hear, cluster.clock.sleep)
             ended = await runner.run()
             group.cancel_scope.cancel()
         aborted = bool(view_of(cluster.journal, run).aborted)
@@ -105,26 +113,31 @@ async def measured(
     *,
     probe: bool = True,
 ) -> Result:
-    """Do `go` with the prober beside it, from before the first step; without `probe` start none.
+    """Call `go` while the prober measures availability, starting before the first step.
 
-    The prober ends with a run that is over; one that is to go on keeps it, and the next `pawl run`
-    or `resume` adopts it. Before a run that has not begun, one that is new measures the cluster as
-    it is for `probes.baseline`. A way back waits for none of this, nor for a prober that cannot
-    start. Nothing is measured for a run that cannot begin."""
+    The prober stops when the run finishes. If the run can be resumed, the prober keeps running and
+    the next `pawl run` or `pawl resume` adopts it. Before a new run, a newly started prober
+    measures a baseline for `probes.baseline` seconds. A rollback skips the baseline and proceeds
+    even if the prober fails to start.
+
+    No prober is started if `probe` is false or another process holds the cluster's lock.
+    """
     prober = cluster.prober
     if prober is None:
         return await go()
     check_free(cluster.lock)
-    left = prober.runs() and not plan.goes_back  # that of a run which goes on, or of a person
+    was_running = (
+        prober.runs() and not plan.goes_back
+    )  # left by a resumable run or started manually
     try:
         if probe:
             await _start(cluster, prober, plan, run, progress)
         result = await (beside(prober.keep, go) if probe else go())
     except Locked:
-        raise  # by now: whoever has the cluster measures with it, and ends it
+        raise  # the process that took the lock now uses the prober and will stop it
     except BaseException:
-        view = view_of(cluster.journal, run)
-        if view.outcome in ENDED or not (view.run or left):
+        state = view_of(cluster.journal, run)
+        if state.outcome in ENDED or not (state.run or was_running):
             await stop_prober(cluster)
         raise
     await _end_prober(cluster, (result.back or result).run, progress)
@@ -134,23 +147,25 @@ async def measured(
 async def _start(
     cluster: Cluster, prober: Prober, plan: Plan, run: str, progress: Progress
 ) -> None:
-    """Start the prober, and let a new one measure the cluster as it is before a new run."""
+    """Start the prober, and measure a baseline if both the prober and the run are new."""
     new = not prober.runs()
     try:
         await prober.start()
     except PawlError as error:
         if not plan.goes_back:
-            raise PawlError(f"{error}\nTo go without measuring: --no-probe") from error
-        progress.says(f"not measured: {error}")
+            raise PawlError(f"{error}\nTo run without the prober, pass --no-probe") from error
+        progress.says(f"continuing without the prober: {error}")
     seconds = cluster.config.probes.baseline
     if new and seconds and not plan.goes_back and not view_of(cluster.journal, run).run:
-        progress.says(f"measuring the cluster as it is for {seconds:g} s")
+        progress.says(f"measuring the baseline for {seconds:g} s")
         await cluster.clock.sleep(seconds)
 
 
 async def _end_prober(cluster: Cluster, run: str, progress: Progress) -> None:
-    """End the prober when the run is over, or has stopped before it changed anything; otherwise say
-    that its traffic goes on."""
+    """Stop the prober if the run has finished, is waiting for a window, or has changed nothing.
+
+    Otherwise, report that the prober is still sending traffic.
+    """
     if cluster.prober is None or not cluster.prober.runs():
         return
     view = view_of(cluster.journal, run)
@@ -160,12 +175,12 @@ async def _end_prober(cluster: Cluster, run: str, progress: Progress) -> None:
         await stop_prober(cluster)
     else:
         progress.says(
-            "the prober goes on measuring until the run is over; to end it: pawl probe stop"
+            "the prober keeps running until the run finishes. To stop it: pawl probe stop"
         )
 
 
 async def stop_prober(cluster: Cluster) -> None:
-    """End the traffic of the prober if one runs, also where what called this was cancelled."""
+    """Stop the prober if it is running, even if the calling task has been canceled."""
     if cluster.prober is not None and cluster.prober.runs():
         with anyio.CancelScope(shield=True):
             await cluster.prober.stop()

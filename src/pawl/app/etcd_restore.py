@@ -101,12 +101,12 @@ async def prepare(session: Session, file: Path, report: Report) -> Prepared:
         if pending and pending.sha256 == sha256 and 0 <= now - pending.at < RESUME_SECONDS:
             return Prepared(file=file, restore=pending, state=state, resumed=True)
         members = procedure.members_of(state, session.config)
-        answers = await _revisions(session)
+        responses = await _revisions(session)
     oldest = min(_version(state, m.host) for m in members)
-    for kept in backup.kept(session.journal.evidence(backup.EVIDENCE)):
-        if kept.backup.sha256 == sha256:
-            _require_compatible(kept.backup.etcd, oldest)
-    current = max((a.revision for a in answers.values() if not isinstance(a, str)), default=0)
+    for stored in backup.kept(session.journal.evidence(backup.EVIDENCE)):
+        if stored.backup.sha256 == sha256:
+            _require_compatible(stored.backup.etcd, oldest)
+    current = max((a.revision for a in responses.values() if not isinstance(a, str)), default=0)
     bump = procedure.bump_for(str(oldest), current)
     restore = Restore(sha256=sha256, at=now, bump=bump, members=members)
     return Prepared(file=file, restore=restore, state=state, resumed=False)
@@ -228,10 +228,10 @@ async def _execute(session: Session, host: str, command: Command, file: Path) ->
     text = procedure.MEMBER_SCRIPT if command.stdin == "script" else ""
     with file.open("rb") if command.stdin == "snapshot" else nullcontext(text) as stdin:
         timeout = session.config.policy.timeouts.stage
-        ran = await session.connections.run(host, command.argv, timeout=timeout, stdin=stdin)
-    if ran.code != 0:
-        raise StepFailed(f"exit code {ran.code}: {ran.said}")
-    return ran.out
+        result = await session.connections.run(host, command.argv, timeout=timeout, stdin=stdin)
+    if result.code != 0:
+        raise StepFailed(f"exit code {result.code}: {result.said}")
+    return result.out
 
 
 async def _find_tools(session: Session, state: ClusterState, host: str) -> str:

@@ -1,4 +1,4 @@
-"""Observe the cluster for a plan or a way back, and once more if the first look was incomplete."""
+"""Observe the cluster before planning an upgrade or rollback, with one retry."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from pawl.ports.clock import Clock
 from pawl.ports.observer import Observer
 
 APART = 3.0
-"""Seconds between two looks: an answer that was lost, or late, is there by then."""
+"""Delay before observing again, long enough for a lost or slow response to recover."""
 
 
 async def observe_twice(observer: Observer, clock: Clock) -> ClusterState:
-    """Return the cluster's state now.
+    """Return the current cluster state.
 
-    If a source could not be read or an etcd member is unhealthy, everything is read once more,
-    because a lost answer or an election is no reason to refuse a plan.
+    If a source is unavailable or an etcd member is unhealthy, the cluster is observed once more,
+    because a lost response or a leader election should not cause a plan to be refused.
     """
     state = await observer.observe()
     if state.complete and all(m.healthy for m in state.members):

@@ -1,5 +1,8 @@
-"""What a person orders of a run. It goes through the journal, which the running pawl reads on its
-next tick: so an order works from another terminal, from a page, and after a crash."""
+"""Operator commands that control a run: approve, pause, resume and abort.
+
+Each command is written to the journal, which the runner process reads on its next tick. Commands
+therefore work from another terminal, from the web UI, and after a crash.
+"""
 
 from __future__ import annotations
 
@@ -16,23 +19,29 @@ from pawl.model.plan import Plan
 from pawl.rules.approvals import asked
 from pawl.rules.hours import NOW
 
-if TYPE_CHECKING:  # which loads all that an upgrade needs
+if TYPE_CHECKING:  # importing these at runtime would load the whole upgrade engine
     from pawl.app.cluster import Cluster
     from pawl.app.report import Doubt
     from pawl.engine.tools import Tools
 
 MADE = "plan-made"
-"""Name of the evidence that says who made a plan."""
+"""Name of the journal evidence entry that records the author of a plan."""
 
 
 def approve(
     cluster: Tools, plan: Plan | str, *names: str, by: str, why: str = ""
 ) -> tuple[Approved, ...]:
-    """Approve a plan, or points of no return in it by `names`; return the approvals as written.
+    """Approve a plan, or the named points of no return in it, and return the recorded approvals.
 
-    `plan` may be a digest (six digits are enough) or a file's path. `by` says who approves, `why`
-    the reason, such as a change's number. Raises PawlError, and approves nothing, when the plan
-    asks for no approval of one of the names.
+    Args:
+        cluster: The cluster that the plan is for.
+        plan: A plan, its digest (at least six digits), or the path of a plan file.
+        names: The approvals to grant. By default, the plan itself is approved.
+        by: The name of the approver.
+        why: The reason, such as a change ticket number.
+
+    Raises:
+        PawlError: The plan has no approval with one of the names. Nothing is approved.
     """
     if isinstance(plan, str):
         plan = plan_named(cluster.journal, plan)
@@ -40,89 +49,105 @@ def approve(
     known = asked(plan)
     for name in names:
         if name not in known:
-            raise PawlError(f"this plan asks for no approval {name!r}; it has: {', '.join(known)}")
+            raise PawlError(f"this plan has no approval {name!r}; choose from: {', '.join(known)}")
     now = cluster.clock.now()
-    given = tuple(
+    approvals = tuple(
         Approved(at=now, run=APPROVALS, digest=plan.digest, name=name, by=by, why=why)
         for name in names or ("plan",)
     )
-    for approval in given:
+    for approval in approvals:
         cluster.journal.append(approval)
-    return given
+    return approvals
 
 
 def accept(cluster: Cluster, doubt: Doubt, *, by: str, why: str) -> Approved:
-    """Accept what speaks against a run that has landed, so that it holds no other cluster any more;
-    return the approval as written. Raises PawlError without a reason, and `Refused` where data were
-    lost, or checks are still being made."""
+    """Accept the problems of a completed run, so that they no longer block other clusters.
+
+    Returns:
+        The recorded approval.
+
+    Raises:
+        PawlError: No reason was given.
+        Refused: The run lost data, is unfinished, or is still running its checks.
+    """
     if not why.strip():
-        raise PawlError("what speaks against a run is accepted for a reason, which is kept: --why")
+        raise PawlError("accepting a run's problems requires a reason for the journal: pass --why")
     if doubt.lost:
         raise Refused([doubt.sentence])
     if driven(cluster.lock, doubt.run) or view_of(cluster.journal, doubt.run).outcome != "done":
-        raise Refused([f"run {doubt.run} has not landed yet, or its checks are still being made"])
+        raise Refused([f"run {doubt.run} has not completed yet, or its checks are still running"])
     now, why = cluster.clock.now(), why.strip()
-    given = Approved(at=now, run=APPROVALS, digest=doubt.plan, name=doubt.run, by=by, why=why)
-    cluster.journal.append(given)
-    return given
+    approval = Approved(at=now, run=APPROVALS, digest=doubt.plan, name=doubt.run, by=by, why=why)
+    cluster.journal.append(approval)
+    return approval
 
 
 class Made(msgspec.Struct, frozen=True, kw_only=True):
-    """Who made a plan: some teams have it approved by somebody else."""
+    """The author of a plan, recorded so that teams can require approval by a different person."""
 
     digest: str
     by: str
 
 
 def sign(cluster: Tools, plan: Plan, *, by: str) -> None:
-    """Write down who made a plan."""
+    """Record the author of a plan in the journal."""
     data = msgspec.json.encode(Made(digest=plan.digest, by=by)).decode()
     cluster.journal.append(Evidence(at=cluster.clock.now(), run=APPROVALS, name=MADE, data=data))
 
 
 def signed(event: AnyEvent) -> Made | None:
-    """Return what `sign` wrote down; None of any other event."""
+    """Return the plan author stored in a journal event, or None for other kinds of event."""
     if not isinstance(event, Evidence) or event.name != MADE:
         return None
     return msgspec.json.decode(event.data, type=Made)
 
 
 def run_now(cluster: Tools, plan: Plan, *, why: str, by: str) -> Approved:
-    """Let a plan run whatever windows and freezes say; return the order as written. It counts until
-    that run is over. Raises PawlError without a reason."""
+    """Allow a plan to run outside maintenance windows and during change freezes.
+
+    The override lasts until the run finishes. Returns the recorded approval, and raises PawlError
+    if no reason is given.
+    """
     if not why.strip():
-        raise PawlError("an order to run now needs a reason, such as CVE-2027-1234; it is kept")
+        raise PawlError("overriding the schedule requires a reason, such as CVE-2027-1234")
     of_this_cluster(plan, cluster.config.cluster)
     now = cluster.clock.now()
-    given = Approved(at=now, run=APPROVALS, digest=plan.digest, name=NOW, by=by, why=why.strip())
-    cluster.journal.append(given)
-    return given
+    approval = Approved(at=now, run=APPROVALS, digest=plan.digest, name=NOW, by=by, why=why.strip())
+    cluster.journal.append(approval)
+    return approval
 
 
 def pause(cluster: Tools, run: str = "", *, why: str = "", by: str) -> str:
-    """Pause a run (default: the newest) at its next safe point; return its id. Raises `Refused` for
-    one that is over."""
+    """Request that a run (default: the latest) pause at its next safe point, and return its ID.
+
+    Raises `Refused` if the run has already finished.
+    """
     run = still_open(cluster.journal, run)
     cluster.journal.append(Paused(at=cluster.clock.now(), run=run, why=sentence(why), by=by))
     return run
 
 
 def resume(cluster: Tools, run: str = "", *, by: str) -> str:
-    """Lift a pause, or give a step that failed its attempts again, in a run (default: the newest);
-    return its id. Raises `Refused` for one that is over."""
+    """Unpause a run (default: the latest) or reset its failed step's retries, and return its ID.
+
+    Raises `Refused` if the run has already finished.
+    """
     run = still_open(cluster.journal, run)
     cluster.journal.append(Resumed(at=cluster.clock.now(), run=run, by=by))
     return run
 
 
 def abort(cluster: Tools, run: str = "", *, why: str = "", by: str) -> str:
-    """Order a run (default: the newest) to end for good; return its id. Who runs it gives back what
-    it took. Raises `Refused` for one that is over."""
+    """Request that a run (default: the latest) be aborted, and return its ID.
+
+    The runner process reverts the run's temporary changes. Raises `Refused` if the run has already
+    finished.
+    """
     run = still_open(cluster.journal, run)
     cluster.journal.append(Aborted(at=cluster.clock.now(), run=run, why=sentence(why), by=by))
     return run
 
 
 def sentence(why: str) -> str:
-    """Return a person's reason as a sentence for the journal."""
-    return f"{why.rstrip('.') or 'A person asked for it'}."
+    """Format an operator's reason as a sentence for the journal, with a default if it is empty."""
+    return f"{why.rstrip('.') or 'Requested by an operator'}."

@@ -1,4 +1,4 @@
-"""Remember which plans this machine has made, so that it need not plan again to verify them."""
+"""Track the plans created on this workstation, so that verifying them needs no replanning."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Verification packs around a run: before it begins, while it goes, and after it has landed.
+"""Run verification packs before, during and after a run.
 
-A check that says no before the run refuses it; one that says no meanwhile pauses it; one that says
-no afterwards is the run's exit code. A check that could not be made is an error: before the run it
-refuses too, later it is told and reported, and never taken for a pass.
+A failed check blocks the run if it fails beforehand, pauses it if it fails during the run, and sets
+the exit code if it fails afterward. A check that cannot be executed is an error and never counts as
+a pass: it blocks the run beforehand, and is logged and reported in the later phases.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from pawl.model.events import Evidence, Paused
 
 
 def keep(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:
-    """Write the outcomes into the journal, for the report."""
+    """Write verification check outcomes to the journal, so that they appear in the report."""
     if outcomes:
         data = msgspec.json.encode(outcomes, order="sorted").decode()
         at = cluster.clock.now()
@@ -29,23 +29,23 @@ def keep(cluster: Cluster, run: str, outcomes: Sequence[Outcome]) -> None:
 async def make(
     cluster: Cluster, run: str, phase: Phase, say: Callable[[str], None]
 ) -> tuple[Outcome, ...]:
-    """Make all packs' checks of a phase; return their outcomes, which are in the journal then."""
-    due = [(packer, check) for packer in cluster.packers for check in packer.pack.of(phase)]
-    if phase == "after":  # the run is done: nobody would miss them if this process died now
-        left = "{} was not made to its end: `pawl run` with the same plan makes it again."
+    """Run every pack's checks for a phase, record the outcomes in the journal, and return them."""
+    due = [(runner, check) for runner in cluster.packers for check in runner.pack.of(phase)]
+    if phase == "after":  # record errors first, or a crash now would leave a run that looks clean
+        message = "{} did not finish. Run `pawl run` with the same plan to repeat it."
         keep(cluster, run, [Outcome(check=c.name, phase=phase, verdict="error",
-                                    why=left.format(c.name)) for _, c in due])  # fmt: skip
-    made: list[Outcome] = []
-    for packer, check in due:
-        outcome = await packer.one(check, phase)
+                                    why=message.format(c.name)) for _, c in due])  # fmt: skip
+    outcomes: list[Outcome] = []
+    for runner, check in due:
+        outcome = await runner.one(check, phase)
         say(f"{outcome.verdict}: {outcome.why}")
-        made.append(outcome)
-    keep(cluster, run, made)
-    return tuple(made)
+        outcomes.append(outcome)
+    keep(cluster, run, outcomes)
+    return tuple(outcomes)
 
 
 async def before(cluster: Cluster, run: str, say: Callable[[str], None]) -> None:
-    """Raise `Refused` unless every check before the run holds. A run that goes on has passed."""
+    """Run the pre-run checks and raise `Refused` unless all pass. Skipped for a resumed run."""
     if view_of(cluster.journal, run).run:
         return
     outcomes = await make(cluster, run, "before", say)
@@ -54,7 +54,7 @@ async def before(cluster: Cluster, run: str, say: Callable[[str], None]) -> None
 
 
 class During:
-    """Hears the checks that are repeated while a run goes."""
+    """Records the outcomes of the verification checks that repeat during a run."""
 
     def __init__(self, cluster: Cluster, run: str) -> None:
         self._cluster = cluster
@@ -62,7 +62,8 @@ class During:
         self._last: dict[str, str] = {}
 
     def hear(self, outcome: Outcome) -> None:
-        """Write an outcome down when its verdict changes; a fail pauses the run, once."""
+        """Record a check's outcome if its verdict changed, and pause the run if it started
+        failing."""
         if self._last.get(outcome.check) == outcome.verdict:
             return
         self._last[outcome.check] = outcome.verdict

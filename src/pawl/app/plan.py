@@ -1,7 +1,8 @@
-"""Compute a plan: read the cluster, look for what goes away on the way, and plan the steps.
+"""Create an upgrade plan: observe the cluster, run compatibility checks, and call the planner.
 
-Nothing is changed. The plan itself is computed by `pawl.planning.planner` alone; here it is given
-exact releases, what the looks have found, the waivers, and the sums of what it installs.
+Planning does not change the cluster. `pawl.planning.planner` computes the plan. This module
+supplies its inputs: exact releases, compatibility findings, waivers, and the checksums of the files
+to install.
 """
 
 from __future__ import annotations
@@ -60,10 +61,13 @@ class Goal(msgspec.Struct, frozen=True, kw_only=True):
     An empty version leaves the product unchanged, except that an etcd that kubeadm manages is
     upgraded along with Kubernetes (`pawl.rules.default_etcd`). `etcd="keep"` prevents that.
 
-    `strategies` says how a part is changed (default: in-place), `only` which parts are (default:
-    all), `pool` whose nodes. `single_step` goes without emulation, and gives up that way back.
-    `releases` names the exact release of a minor that is passed or meant. `allow_untested`
-    permits a minor that the release data does not cover.
+    Attributes:
+        strategies: The upgrade strategy for each part of the cluster. The default is in-place.
+        only: The parts to upgrade. The default is all of them.
+        pool: Limits the node upgrade to this pool.
+        single_step: Skips version emulation, and with it the rollback path that it provides.
+        allow_untested: Permits a minor that the release data does not cover.
+        releases: The exact release to use for a target or intermediate minor version.
     """
 
     kubernetes: str = ""
@@ -84,17 +88,23 @@ async def plan(
     report: Report = silent,
     keep: bool = True,
 ) -> Plan:
-    """Return the plan that takes this cluster to `goal`; the journal keeps it for its approval,
-    unless told not to `keep` it. Raises `Refused` with every reason, each with its remedy.
+    """Return a plan that upgrades the cluster to `goal`.
 
-    `without` leaves looks out (`LOOKS`), which the plan then says. `report` is told how far the
-    fetching of binaries is.
+    Args:
+        cluster: The cluster to plan for.
+        goal: The target versions and strategies.
+        without: Compatibility checks to skip (see `LOOKS`). The plan records each skipped check.
+        report: Receives the progress of binary downloads.
+        keep: Whether to save the plan in the journal, so that it can be approved.
+
+    Raises:
+        Refused: No safe plan exists. The error lists every reason and how to fix it.
     """
-    made, _ = await plan_with_state(cluster, goal, without=without, report=report)
+    new_plan, _ = await plan_with_state(cluster, goal, without=without, report=report)
     if keep:
-        cluster.journal.save_plan(made)
-    own_plans.remember(cluster, made)
-    return made
+        cluster.journal.save_plan(new_plan)
+    own_plans.remember(cluster, new_plan)
+    return new_plan
 
 
 async def plan_with_state(
@@ -110,7 +120,7 @@ async def plan_with_state(
     `as_of` is passed to `planner.plan`; the other arguments are those of `plan`.
     """
     config = cluster.config
-    tables = tables_of(config)
+    release_data = tables_of(config)
     accepted, by_rule = waivers.load_if_there(Path(config.findings.waivers))
     with cluster.gathering():
         state = await observe_twice(cluster.observer, cluster.clock)
@@ -120,28 +130,30 @@ async def plan_with_state(
                 kubeadm = kubeadm_config.parsed(await cluster.kube.kubeadm_config())
             except (StepFailed, Unreachable):  # the checks report why the API is unavailable
                 goal = replace(goal, etcd=KEEP)
-        made = await compute(
+        new_plan = await compute(
             goal,
             config,
             state,
             runtime=cluster.runtime,
-            known=newest(known(tables)[0]),
-            look=Look(cluster, tables, left_out(without, config), by_rule),
+            known=newest(known(release_data)[0]),
+            look=Look(cluster, release_data, left_out(without, config), by_rule),
             pin=partial(
                 pinned, artifacts=cluster.artifacts, runtime=cluster.runtime, report=report
             ),
             accepted=accepted,
-            knowledge=tables,
+            knowledge=release_data,
             experience=experienced(cluster.journal),
             as_of=as_of,
             kubeadm=kubeadm,
         )
-    return made, state
+    return new_plan, state
 
 
 async def plan_for_state(config: Config, state: ClusterState, goal: Goal) -> Plan:
-    """Return the plan for a state that was saved, for a review: it holds no sums, so no run takes
-    it. Nobody is asked and nothing is kept."""
+    """Return a plan for a saved cluster state, without contacting the cluster or storing it.
+
+    The plan is for review only. It has no checksums, so it cannot be run.
+    """
     tables = tables_of(config)
     return await compute(
         goal,
@@ -168,22 +180,31 @@ async def compute(
     as_of: Source | None = None,
     kubeadm: KubeadmConfig | None = None,
 ) -> Plan:
-    """Return the plan for a state, with what `look` finds out and the sums that `pin` finds;
-    without them it cannot be run. Raises `Refused` with every reason."""
+    """Return a plan for a cluster state.
+
+    `look` runs the compatibility checks, and `pin` fetches the binaries and their checksums. A plan
+    that was computed without them cannot be run.
+
+    Raises:
+        Refused: No safe plan exists. The error lists every reason.
+    """
     running = chain.from_iterable(versions.running(state).values())
-    meant = releases(goal.releases, known or {}, running)
+    release_by_minor = releases(goal.releases, known or {}, running)
     if not goal.allow_untested and known:
         # An unknown minor has no known release. Assume its first one, so that PAWL-K003 refuses it.
         minors = [Minor.parse(text) for text in (goal.kubernetes, goal.etcd) if minor_of(text)]
-        meant = {**{str(m): f"{m}.0" for m in minors if m not in known}, **meant}
-    requested = target_of(goal, meant)
+        release_by_minor = {
+            **{str(m): f"{m}.0" for m in minors if m not in known},
+            **release_by_minor,
+        }
+    requested = target_of(goal, release_by_minor)
     target = with_default(requested, state, kubeadm, knowledge or shipped(), goal.releases)
     if look is not None:
-        found = await look(state, target, meant)
+        found = await look(state, target, release_by_minor)
     else:
-        left = tuple(LeftOut(what=what, why="planned from a saved state") for what in LOOKS)
+        skipped = tuple(LeftOut(what=what, why="planned from a saved state") for what in LOOKS)
         found = Found(
-            PlanEvidence(left_out=left),
+            PlanEvidence(left_out=skipped),
             await ask_staged(state, target, runtime) if runtime is not None else (),
         )
 
@@ -192,7 +213,7 @@ async def compute(
             state,
             target,
             config,
-            releases=meant,
+            releases=release_by_minor,
             complaints=found.complaints,
             evidence=found.evidence,
             waivers=accepted,
@@ -203,18 +224,20 @@ async def compute(
         )
 
     try:
-        plan = make(target, state)  # refuses before anything is fetched, and lists what is needed
+        plan = make(target, state)  # fails before any download, and lists the required files
         if pin is None:
             return plan
         fetched = await pin(plan, state)
-        if look is not None and any(it.why == NOT_HERE for it in found.evidence.not_asked):
-            found = await look(state, target, meant)  # what was fetched can be asked now
+        if look is not None and any(query.why == NOT_HERE for query in found.evidence.not_asked):
+            found = await look(
+                state, target, release_by_minor
+            )  # can now query the downloaded binaries
         return make(target, *fetched)
     except Refused as refused:
         if target == requested:
             raise
-        others = tuple(c for c in found.complaints if c.component != "etcd")
-        found = Found(found.evidence, others)
+        non_etcd_complaints = tuple(c for c in found.complaints if c.component != "etcd")
+        found = Found(found.evidence, non_etcd_complaints)
         unrelated = _refusal_reasons(partial(make, requested, state))
         hint = _opt_out_hint(target)
         raise Refused([r if r in unrelated else f"{r} {hint}" for r in refused.reasons]) from None
@@ -240,7 +263,7 @@ def _opt_out_hint(target: Target) -> str:
 
 
 def target_of(goal: Goal, meant: Mapping[str, str]) -> Target:
-    """Return the goal with exact releases; `meant`: that of each minor."""
+    """Convert a goal to a target by resolving each minor version to an exact release."""
     return Target(
         kubernetes=exact(goal.kubernetes, "Kubernetes", meant),
         etcd="" if goal.etcd == KEEP else exact(goal.etcd, "etcd", meant),
@@ -256,20 +279,20 @@ def target_of(goal: Goal, meant: Mapping[str, str]) -> Target:
 
 
 def left_out(options: Sequence[str], config: Config) -> dict[str, str]:
-    """Return the looks that are not taken, and why: by an option, or by the settings `findings`."""
-    found = {
-        what: f"findings.{what} is false in pawl.yaml"
-        for what in LOOKS
-        if not getattr(config.findings, what)
+    """Return the reason for each compatibility check that an option or a setting disables."""
+    disabled = {
+        check: f"findings.{check} is false in pawl.yaml"
+        for check in LOOKS
+        if not getattr(config.findings, check)
     }
-    return {**found, **{what: f"--no-{what}" for what in options}}
+    return {**disabled, **{check: f"--no-{check}" for check in options}}
 
 
 def experienced(journal: Journal) -> Experience:
-    """Return how long steps took in the last runs of this cluster."""
+    """Return how long the steps took in this cluster's most recent runs."""
     found = []
     for run in journal.runs()[:RUNS_TO_LEARN_FROM]:
         events = journal.events(run)
-        with suppress(KeyError, PawlError):  # its plan is not there, or is of another pawl
+        with suppress(KeyError, PawlError):  # the plan is missing or from another pawl version
             found.append((journal.plan(fold(events).plan), events))
     return of_runs(found)

@@ -30,7 +30,7 @@ from pawl.rules.plan_comparison import differences
 
 CODE = "PAWL-P006"
 SHOWN = 3
-"""The number of differences that a refusal lists."""
+"""Maximum number of differences between two plans to list in an error message."""
 
 
 async def executable(
@@ -91,10 +91,10 @@ def _data_mismatch(plan: Plan) -> list[str]:
 
 
 async def _replan_upgrade(cluster: Cluster, stored: Plan) -> tuple[Plan, ClusterState]:
-    """Plan for the stored target. Checks that the stored plan left out are made nevertheless."""
+    """Plan again for a stored plan's target, including any checks that the stored plan skipped."""
     target = stored.target
-    nothing = ClusterState(cluster=stored.cluster, taken_at=0.0)
-    installed = {p.version for step in stored.steps for p in step.action.installs(nothing)}
+    empty_state = ClusterState(cluster=stored.cluster, taken_at=0.0)
+    installed = {p.version for step in stored.steps for p in step.action.installs(empty_state)}
     try:
         releases = {str(v.minor_line): str(v) for v in sorted(map(Version.parse, installed))}
     except ValueError as error:

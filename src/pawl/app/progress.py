@@ -1,4 +1,4 @@
-"""Who is told how runs go: a terminal, a page, a program."""
+"""The result of a run, and the callbacks that report its progress to a terminal or program."""
 
 from __future__ import annotations
 
@@ -11,12 +11,15 @@ from pawl.model.plan import Plan
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
-    """How a run ended.
+    """The result of a run.
 
-    `ended` is None when it was stopped at once, in the middle of a step. `aborted`: somebody has
-    ended it for good. `checks` are those of the verification packs after it has landed. `back` is
-    the run that took the nodes back because gates had failed (`policy.gates.on_fail`). `until`:
-    when the window opens (Unix time) that a run with the outcome "waiting" waits for.
+    Attributes:
+        run: The ID of the run.
+        ended: The event that ended the run, or None if it was stopped in the middle of a step.
+        aborted: Whether the run was aborted, in which case it cannot be resumed.
+        checks: The outcomes of the verification packs that ran after the run completed.
+        back: The automatic node rollback after failed metric checks (`policy.gates.on_fail`).
+        until: For the outcome "waiting", the Unix time at which the maintenance window opens.
     """
 
     run: str
@@ -32,20 +35,20 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Progress(Narrator):
-    """Override what you want to hear; the base class is silent.
+    """Callbacks for the progress of a run. All do nothing by default; override the ones you need.
 
-    `event` gets each event of the journal, `passing` the present reason of a wait, each time it is
-    looked at.
+    `event` receives each journal event. `passing` receives the current reason for a wait on every
+    poll.
     """
 
     def begins(self, plan: Plan, done: frozenset[str]) -> None:
-        """Handle the start or continuation of a run; the steps `done` (ids) are finished."""
+        """Handle the start or resumption of a run. `done` holds the IDs of its completed steps."""
 
     def ends(self, result: Result | None) -> None:
-        """Handle the end of a run; None if an error ended it, which is raised next."""
+        """Handle the end of a run. `result` is None if an exception is about to be raised."""
 
     def says(self, line: str) -> None:
-        """Take a sentence about something beside the run, such as its prober."""
+        """Handle a status message that is not a journal event, such as one about the prober."""
 
     def heartbeat(self, now: float, activity: str) -> None:
         """Receive the current activity and its duration, every few seconds. `now` is Unix time."""

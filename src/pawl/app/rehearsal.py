@@ -1,4 +1,4 @@
-"""Try a plan on a simulated twin of the cluster, and return all that a run would change."""
+"""Dry-run a plan against a simulated copy of the cluster and list the changes it would make."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from pawl.simulator.world import Change
 
 
 class Rehearsal(msgspec.Struct, frozen=True, kw_only=True):
-    """How the run would end, its effects in order, and the invariants that it would break."""
+    """The outcome of a dry run, its changes in order, and the invariants it would violate."""
 
     ended: RunEnded
     changes: tuple[Change, ...]
@@ -22,21 +22,27 @@ class Rehearsal(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def rehearse(cluster: Tools, what: str = "") -> Rehearsal:
-    """Observe the cluster, and run the plan that `what` means (as in `run`) against its twin."""
+    """Observe the cluster and run a plan against a simulated copy of it.
+
+    `what` selects the plan by digest, file or run ID, as in `pawl.app.run.run`.
+
+    Raises:
+        Unreachable: The dry run failed and part of the cluster state could not be read.
+    """
     from pawl.simulator import twin
 
     plan, _ = choose(cluster.journal, what, cluster.clock.now())
     state = await cluster.observer.observe()
     try:
-        # In a thread of its own, because a twin lives in a loop of virtual time.
+        # The simulator needs its own event loop with virtual time, so it runs in a thread.
         ended, changes, broken = await anyio.to_thread.run_sync(
             twin.rehearse, plan, state, cluster.config
         )
-    except Refused:  # what the twin says of hosts that it does not have
+    except Refused:  # the simulator rejects hosts that are missing from the observed state
         if not state.unread:
             raise
     else:
         if not state.unread or ended.outcome != "failed":
             return Rehearsal(ended=ended, changes=changes, broken=broken)
-    unread = "".join(f"\n- {source}: {why}" for source, why in merge_unread(state.unread))
-    raise Unreachable(f"a dry run needs the whole cluster, and not all was read:{unread}")
+    details = "".join(f"\n- {source}: {why}" for source, why in merge_unread(state.unread))
+    raise Unreachable(f"a dry run needs the full cluster state, but could not read:{details}")

@@ -10,20 +10,25 @@ from pawl.model.errors import ConfigError
 from pawl.model.version import Minor, Version
 
 Newest = Mapping[Minor, Version]
-"""The newest release of each minor, of Kubernetes and etcd alike."""
+"""The newest patch release of each Kubernetes and etcd minor version."""
 
 
 def known(tables: Knowledge) -> tuple[tuple[Release, ...], str]:
-    """Return a row for each minor, and the day until which they are known: of the tables, and of
-    the last `pawl versions --refresh` where that is not older."""
+    """Return the latest known release of each minor version, and the date of that information.
+
+    The result of the last `pawl versions --refresh` overrides the release data unless it is older.
+    """
     from pawl.compat.adapters.manifests import latest_patches
 
-    newer = latest_patches.kept()
-    if newer is None or newer.day < tables.as_of:
+    refreshed = latest_patches.kept()
+    if refreshed is None or refreshed.day < tables.as_of:
         return tables.releases, tables.as_of
-    own = {(r.project, r.minor): r for r in newer.rows}
-    rows = (*(own.pop((r.project, r.minor), r) for r in tables.releases), *own.values())
-    return rows, newer.day
+    refreshed_rows = {(r.project, r.minor): r for r in refreshed.rows}
+    rows = (
+        *(refreshed_rows.pop((r.project, r.minor), r) for r in tables.releases),
+        *refreshed_rows.values(),
+    )
+    return rows, refreshed.day
 
 
 def releases(
@@ -47,8 +52,11 @@ def releases(
 
 
 def exact(text: str, product: str, releases: Mapping[str, str]) -> str:
-    """Return the release that `text` means: itself, or that of its minor; "" for "". Raises
-    ConfigError when there is none."""
+    """Resolve a minor version to its exact release. Exact or empty versions are returned as is.
+
+    Raises:
+        ConfigError: No release of the minor version is known.
+    """
     if not text or is_release(text):
         return str(Version.parse(text)) if text else ""
     minor = str(Minor.parse(text))
@@ -56,12 +64,12 @@ def exact(text: str, product: str, releases: Mapping[str, str]) -> str:
         return releases[minor]
     raise ConfigError(
         "pawl plan",
-        [f"no release of {product} {minor} is known: name one, for example {minor}.0"],
+        [f"no release of {product} {minor} is known; specify one, for example {minor}.0"],
     )
 
 
 def is_release(text: str) -> bool:
-    """Return whether this is an exact release, such as 1.37.0."""
+    """Return whether the text is an exact release version, such as 1.37.0."""
     try:
         Version.parse(text)
     except ValueError:

@@ -1,4 +1,4 @@
-"""What a run did and what its users felt, out of the journal and the prober's records."""
+"""Build a report on a run and its user impact from the journal and the prober's records."""
 
 from __future__ import annotations
 
@@ -21,18 +21,21 @@ from pawl.report.report import Report, build, quiet, window
 from pawl.rules.run_view import fold
 from pawl.rules.standing import to_accept
 
-if TYPE_CHECKING:  # which loads all that an upgrade needs
+if TYPE_CHECKING:  # importing this at runtime would load the whole upgrade engine
     from pawl.app.cluster import Cluster
 
 RUNS = 10
-"""Newest runs among which those are looked for that brought what a cluster has."""
+"""Number of recent runs to search for the run that installed a product's current release."""
 AGAINST = "against"
-"""Name of the evidence of what users felt of a run, as who drove it measured that."""
+"""Name of the journal evidence entry in which a runner records the user impact it measured."""
 
 
 class Doubt(msgspec.Struct, frozen=True, kw_only=True):
-    """What speaks against doing elsewhere what a run has done here. `lost`: data were lost, or
-    differ, and nobody can accept that. Anything else somebody may approve by the run's name."""
+    """Problems in a run that block the same upgrade on other clusters.
+
+    An operator can accept the problems by approving the run's ID. The exception is lost or
+    inconsistent data (`lost`), which can never be accepted.
+    """
 
     run: str
     plan: str
@@ -46,31 +49,41 @@ class Doubt(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def sentence(self) -> str:
         if self.lost:
-            return f"{self.why} Nobody can accept that."
-        return f"{self.why} Somebody must accept that: {self.command}."
+            return f"{self.why} Data loss cannot be accepted."
+        return f"{self.why} To continue, accept this with: {self.command}."
 
 
 def against(cluster: Cluster, run: str) -> Doubt | None:
-    """Return what the report on a run that is done says against doing the same elsewhere, None for
-    nothing. Where machines share their journal, each that drove it has said so there: what it
-    measured stays with it."""
+    """Return the problems in a completed run that block other clusters, or None if it had none.
+
+    Prober records stay on the runner that collected them. If runners share a journal, this function
+    therefore uses the summaries that each runner wrote there.
+    """
     events = cluster.journal.events(run)
-    said = kept(events, AGAINST, list[str])
-    felt = chain.from_iterable(said) if said else report_on(cluster, run).verdict.broken
+    recorded = kept(events, AGAINST, list[str])
+    missed_targets = (
+        chain.from_iterable(recorded) if recorded else report_on(cluster, run).verdict.broken
+    )
     checks = not_passed(chain.from_iterable(kept(events, "packs", tuple[Outcome, ...])))
-    told = dict.fromkeys(said.rstrip(".") for said in (*felt, *(check.why for check in checks)))
-    if not told:
+    problems = dict.fromkeys(
+        text.rstrip(".") for text in (*missed_targets, *(check.why for check in checks))
+    )
+    if not problems:
         return None
-    why = f"{'. '.join(told)}."
-    return Doubt(run=run, plan=fold(events).plan, why=why, lost=any(map(tells_of_data, told)))
+    why = f"{'. '.join(problems)}."
+    return Doubt(run=run, plan=fold(events).plan, why=why, lost=any(map(tells_of_data, problems)))
 
 
 def brought(journal: Journal) -> dict[str, str]:
-    """Return the run that has brought the present release of each product: the newest whose plan
-    found another one. What users felt of etcd's is in no report on a later run of Kubernetes."""
+    """Return the ID of the run that installed the current release of each product.
+
+    This is the latest run whose plan started from a different release. It is needed because the
+    report on a later Kubernetes upgrade does not include the user impact of an earlier etcd
+    upgrade.
+    """
     found: dict[str, str] = {}
     for run in journal.runs()[:RUNS]:
-        with suppress(KeyError, PawlError):  # its plan is gone, or of a pawl that is too different
+        with suppress(KeyError, PawlError):  # the plan is missing or has an incompatible format
             plan = journal.plan(fold(journal.ends(run, 1)).plan, past=True)
             for product, release in plan.releases.items():
                 if plan.source.releases.get(product) != release:
@@ -79,15 +92,19 @@ def brought(journal: Journal) -> dict[str, str]:
 
 
 async def keep_against(cluster: Cluster, run: str) -> None:
-    """Write down what was measured here that speaks against a run, for the other machines. To read
-    hours of records takes seconds, in a thread: this process keeps the Leases of other runs too."""
+    """Write a run's missed availability targets to the journal, where other runners can see them.
+
+    Reading hours of prober records takes seconds. It runs in a thread because this process must
+    keep renewing the Leases of other runs.
+    """
     report = await to_thread.run_sync(report_on, cluster, run)
     data = msgspec.json.encode(report.verdict.broken).decode()
     cluster.journal.append(Evidence(at=cluster.clock.now(), run=run, name=AGAINST, data=data))
 
 
 def report_on(cluster: Cluster, run: str = "") -> Report:
-    """Return the report on one run (default: the newest). Raises PawlError when there is none."""
+    """Return the report on a run (default: the latest). Raises PawlError if there is no such
+    run."""
     journal = cluster.journal
     runs = journal.runs()
     chosen = run or latest(journal, "")
@@ -98,15 +115,15 @@ def report_on(cluster: Cluster, run: str = "") -> Report:
         known = ", ".join(runs[:5]) or "none"
         raise PawlError(f"no run {chosen!r} is in the journal; known: {known} (see `pawl runs`)")
     plan = journal.plan(started.plan, past=True)
-    everything = [  # in the order of writing: clocks of several machines may differ
+    relevant_events = [  # in journal order, because the clocks of different runners may differ
         e
         for e in written
         if e.run == chosen or (isinstance(e, Approved) and e.digest == plan.digest)
     ]
     if cluster.prober is None:
-        return build(plan, everything, None, cluster.config.layout)
-    start, end = window(everything, started.at)
+        return build(plan, relevant_events, None, cluster.config.layout)
+    start, end = window(relevant_events, started.at)
     earlier = (journal.events(r)[-1].at for r in runs[runs.index(chosen) + 1 :][:1])
     before = quiet(events, max(earlier, default=0.0))
     records = cluster.prober.records(min(start, before.start), end)
-    return build(plan, everything, measure(records, start, end, before), cluster.config.layout)
+    return build(plan, relevant_events, measure(records, start, end, before), cluster.config.layout)

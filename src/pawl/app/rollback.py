@@ -1,4 +1,4 @@
-"""Go back: find the nearest way that is open for a run, and take it."""
+"""Find the nearest available rollback path for a run and execute it."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ from pawl.ports.lock import check_free
 from pawl.rules.run_view import ENDED
 
 BY_GATES = "policy.gates.on_fail"
-"""Who orders a way back that no person has asked for."""
+"""The name recorded as the approver of an automatic rollback."""
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
-    """The way back of a run that was asked for, and the others that are open."""
+    """The rollback path selected for a run, and the other available paths."""
 
     run: str
     taken: Taken
@@ -35,11 +35,16 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def find_back(cluster: Cluster, run: str = "", to_step: str = "") -> Found:
-    """Return how a run (default: the newest) goes back to `to_step` (default: before its newest
-    part). A plan for it is kept in the journal; nothing is changed.
+    """Select a rollback path for a run and save its plan in the journal, without running it.
 
-    Raises `Refused` when the run is under way, when that way is closed (the reasons name those that
-    are open), and when no run is named and the newest is a way back itself.
+    Args:
+        cluster: The cluster to roll back.
+        run: The ID of the run. Defaults to the latest run.
+        to_step: The step to roll back to. By default, the run's latest phase is rolled back.
+
+    Raises:
+        Refused: The run is in progress, the requested path is unavailable (the error lists the
+            available ones), or no run was specified and the latest run is itself a rollback.
     """
     journal = cluster.journal
     run_id = latest(journal, run)
@@ -49,13 +54,13 @@ async def find_back(cluster: Cluster, run: str = "", to_step: str = "") -> Found
     check_free(cluster.lock)
     found = await ways_back(cluster, run_id)
     try:
-        taken = await take(found, cluster, to_step)
-    except Refused as closed:
-        raise Refused([*closed.reasons, *found.lost, *offered(found.ways, run_id)]) from None
-    if taken.plan is not None:
-        journal.save_plan(taken.plan)
-    others = tuple(w for w in found.ways if w.kept != taken.way.kept)
-    return Found(run=run_id, taken=taken, others=others)
+        selected = await take(found, cluster, to_step)
+    except Refused as refused:
+        raise Refused([*refused.reasons, *found.lost, *offered(found.ways, run_id)]) from None
+    if selected.plan is not None:
+        journal.save_plan(selected.plan)
+    alternatives = tuple(w for w in found.ways if w.kept != selected.way.kept)
+    return Found(run=run_id, taken=selected, others=alternatives)
 
 
 async def go_back(
@@ -68,72 +73,81 @@ async def go_back(
     orders: Orders = no_orders,
     probe: bool = True,
 ) -> Result:
-    """End `run`, approve its rollback plan as `by`, run that plan, and return the result.
+    """Abort `run`, approve its rollback plan as `by`, execute that plan, and return the result.
 
     `back` must come directly from `find_back`, never from the journal: it is not verified again.
     """
     _end_forward(cluster, run, by)
     own_plans.remember(cluster, back)
     approve(cluster, back, by=by)
-    new = f"{new_run(back, cluster.clock.now())}-back"
+    rollback_run = f"{new_run(back, cluster.clock.now())}-back"
 
     async def execute(progress: Progress) -> Result:
-        go = partial(drive, cluster, back, new, progress=progress, orders=orders)
-        return await measured(cluster, back, new, progress, go, probe=probe)
+        go = partial(drive, cluster, back, rollback_run, progress=progress, orders=orders)
+        return await measured(cluster, back, rollback_run, progress, go, probe=probe)
 
-    return await monitored(cluster, new, progress, execute)
+    return await monitored(cluster, rollback_run, progress, execute)
 
 
 async def after_gates(
     cluster: Cluster, result: Result, *, progress: Progress = SILENT, orders: Orders = no_orders
 ) -> Result:
-    """Take the nodes back by themselves, where a gate has paused the run and
-    `policy.gates.on_fail: roll-back-nodes` orders it; return the result with that run in it."""
+    """Roll back the nodes automatically if failed metric checks paused the run.
+
+    This requires `policy.gates.on_fail: roll-back-nodes`. Returns the run's result, with the result
+    of the rollback attached if there was one.
+    """
     view = view_of(cluster.journal, result.run)
-    ordered = cluster.config.policy.gates.on_fail == "roll-back-nodes"
-    if not ordered or view.paused_by != "gates" or view.gates is None or not view.gates.failed:
-        return result  # what cannot be told, or not be read, is no reason to go back
+    is_enabled = cluster.config.policy.gates.on_fail == "roll-back-nodes"
+    if not is_enabled or view.paused_by != "gates" or view.gates is None or not view.gates.failed:
+        return result  # inconclusive or unavailable metrics do not trigger a rollback
     try:
-        back = await nodes_back(await ways_back(cluster, result.run), cluster)
+        rollback_plan = await nodes_back(await ways_back(cluster, result.run), cluster)
     except Refused as refused:
-        progress.says(f"the nodes do not go back by themselves: {refused}")
+        progress.says(f"cannot roll back the nodes automatically: {refused}")
         return result
-    cluster.journal.save_plan(back)
-    progress.says(f"the nodes go back by themselves, as {BY_GATES} says")
-    went = await go_back(
-        cluster, result.run, back, by=BY_GATES, progress=progress, orders=orders, probe=False
+    cluster.journal.save_plan(rollback_plan)
+    progress.says(f"rolling back the nodes automatically, as configured in {BY_GATES}")
+    rollback_result = await go_back(
+        cluster,
+        result.run,
+        rollback_plan,
+        by=BY_GATES,
+        progress=progress,
+        orders=orders,
+        probe=False,
     )
-    return msgspec.structs.replace(result, back=went)
+    return msgspec.structs.replace(result, back=rollback_result)
 
 
 def offered(ways: tuple[Way, ...], run: str) -> list[str]:
-    """Return a sentence for each way that is open, with the command that shows it."""
+    """Return one line per available rollback path, including the command that selects it."""
     return [
-        f"open: pawl rollback {run}{f' --to-step {way.kept}' if way.kept else ''}   "
+        f"available: pawl rollback {run}{f' --to-step {way.kept}' if way.kept else ''}   "
         f"({way.exit.name}: {way.exit.how})"
         for way in ways
     ]
 
 
 def _gone_back(run: str, outcome: str) -> str:
-    """Return why a run that is itself a rollback is not rolled back."""
+    """Return the error message for an attempt to roll back a run that is itself a rollback."""
     if outcome in ENDED:
         return (
-            f"the newest run, {run}, is a way back already, and {outcome}. To go forward again, "
-            "make a new plan; to take back an older run, name it (`pawl runs`)."
+            f"the latest run, {run}, is already a rollback ({outcome}). To upgrade again, create "
+            "a new plan. To roll back an older run, specify its ID (see `pawl runs`)."
         )
     return (
-        f"the newest run, {run}, is a way back already, and is not finished: go on with it, "
-        f"pawl resume {run}, or name the run that you mean (`pawl runs`)."
+        f"the latest run, {run}, is already a rollback and has not finished. Continue it with "
+        f"pawl resume {run}, or specify another run (see `pawl runs`)."
     )
 
 
 def _end_forward(cluster: Cluster, run: str, by: str) -> None:
-    """Write down that the way there is over: a pawl that still runs it reads this and ends."""
+    """Mark the upgrade run as aborted in the journal, which stops any process still running it."""
     view = view_of(cluster.journal, run)
     if view.outcome in ENDED:
         return
-    why = "It is rolled back."
+    why = "The run was rolled back."
     now, epoch = cluster.clock.now(), view.epoch
     cluster.journal.append(Aborted(at=now, run=run, epoch=epoch, why=why, by=by))
     cluster.journal.append(expired_approvals(view.plan, now))

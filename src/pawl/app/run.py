@@ -1,4 +1,4 @@
-"""Run an approved plan, go on with a run that was paused, or end one for good."""
+"""Run an approved plan, resume a paused run, or abort a run."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from pawl.rules import approvals, hours
 from pawl.rules.run_view import ENDED, WAITING, RunView
 
 READ_EVERY = 2.0
-"""Seconds after which a run looks whether somebody has written a freeze, or other windows."""
+"""Interval at which a run reloads the maintenance windows and change freezes."""
 
 
 async def run(
@@ -42,13 +42,24 @@ async def run(
     probe: bool = True,
     hook: EffectHook | None = None,
 ) -> Result:
-    """Run an approved plan, and return how that ended. Whatever has ended an earlier run of it,
-    this one goes on where the cluster stands.
+    """Run an approved plan and return the result.
 
-    `what` is a plan, its digest or file, or a run's id; by default what is unfinished, else the
-    newest approved plan. `wait`: at a point of no return for its approval. `probe`: measure from
-    outside what users notice. `orders` may stop it. Outside of the windows of `policy.window` it
-    begins nothing: `Result.until` tells when to call again. Raises `Refused` with every reason.
+    If an earlier run of the plan stopped for any reason, it continues from the cluster's current
+    state. Outside the maintenance windows in `policy.window`, no step starts and `Result.until` is
+    the time at which to call this function again.
+
+    Args:
+        cluster: The cluster to upgrade.
+        what: A plan, a plan digest, a plan file or a run ID. Defaults to the unfinished run, or
+            else to the latest approved plan.
+        progress: Receives progress updates.
+        orders: Listens for stop requests while the run is active.
+        wait: Whether to wait for approval at a point of no return.
+        probe: Whether to measure the user impact with the prober.
+        hook: Passed to `Runner`.
+
+    Raises:
+        Refused: The plan cannot be run. The error lists every reason.
     """
     if isinstance(what, Plan):
         cluster.journal.save_plan(what)
@@ -66,9 +77,10 @@ async def resume(
     orders: Orders = no_orders,
     probe: bool = True,
 ) -> Result:
-    """Lift a pause (or a failure that was repaired) and go on, with all attempts again.
+    """Resume a paused or failed run (default: the latest), with its retry counts reset.
 
-    Raises `Locked` if another pawl runs it; that one goes on.
+    Raises:
+        Locked: Another pawl process is executing the run. That process resumes it instead.
     """
     run = still_open(cluster.journal, run)
     plan = cluster.journal.plan(view_of(cluster.journal, run).plan)
@@ -87,11 +99,12 @@ async def _run(
     probe: bool,
     hook: EffectHook | None,
 ) -> Result:
-    """Drive the run while its windows let it, and then do what `policy.gates.on_fail` orders.
+    """Execute a run within its maintenance windows, then apply `policy.gates.on_fail`.
 
-    What an earlier process has left half done is finished first, whatever the windows say."""
+    A step that an earlier process left incomplete is finished first, even outside a window.
+    """
 
-    async def go(progress: Progress) -> Result:
+    async def run_steps(progress: Progress) -> Result:
         checked = not plan.goes_back
         result = await drive(
             cluster, plan, run, progress=progress, orders=orders, wait=wait, checked=checked,
@@ -100,10 +113,12 @@ async def _run(
         return await after_gates(cluster, result, progress=progress, orders=orders)
 
     async def execute(progress: Progress) -> Result:
-        works = partial(measured, cluster, plan, run, progress, partial(go, progress), probe=probe)
-        drives = partial(beside, partial(_follow_schedule, cluster, progress), works)
+        with_prober = partial(
+            measured, cluster, plan, run, progress, partial(run_steps, progress), probe=probe
+        )
+        work = partial(beside, partial(_follow_schedule, cluster, progress), with_prober)
         # If another runner began the run and died, watching its Lease early speeds up the takeover.
-        return await (beside(cluster.lease.watch, drives) if view.run else drives())
+        return await (beside(cluster.lease.watch, work) if view.run else work())
 
     of_this_cluster(plan, cluster.config.cluster)
     approval = partial(_unapproved, cluster, plan, run, wait=wait)
@@ -111,42 +126,46 @@ async def _run(
         return Result(
             run=run, ended=RunEnded(at=cluster.clock.now(), run=run, outcome="paused", why=why)
         )
-    _read_schedule(cluster)  # it may have waited for days
+    _read_schedule(cluster)  # the wait for approval may have taken days
     view = view_of(cluster.journal, run)
-    cut_off = view.running and view.outcome != WAITING  # one that waits has left nothing half done
-    over = view.aborted or view.outcome in ENDED
-    held = None if cut_off or over else _held(cluster, plan, view)
-    if held is not None:
-        progress.says(f"waiting: {held.why}")
+    was_interrupted = (
+        view.running and view.outcome != WAITING
+    )  # a waiting run has no incomplete step
+    is_finished = view.aborted or view.outcome in ENDED
+    hold = None if was_interrupted or is_finished else _held(cluster, plan, view)
+    if hold is not None:
+        progress.says(f"waiting: {hold.why}")
         now, epoch = cluster.clock.now(), view.epoch
-        ended = RunEnded(at=now, run=run, epoch=epoch, outcome=WAITING, why=held.why)
+        ended = RunEnded(at=now, run=run, epoch=epoch, outcome=WAITING, why=hold.why)
         if view.run:
             _tell_that_it_waits(cluster, view, ended, wait=wait)
-        return Result(run=run, ended=ended, until=held.until)
+        return Result(run=run, ended=ended, until=hold.until)
     result = await monitored(cluster, run, progress, execute)
     if result.ended and cluster.config.store:
         await keep_against(cluster, run)
     if result.ended is not None and result.ended.outcome == WAITING:
-        held = _held(cluster, plan, view_of(cluster.journal, run))
-        # None: it has opened since.
-        return replace(result, until=held.until if held else cluster.clock.now())
+        hold = _held(cluster, plan, view_of(cluster.journal, run))
+        # If there is no hold, the window has opened in the meantime.
+        return replace(result, until=hold.until if hold else cluster.clock.now())
     return result
 
 
 async def _follow_schedule(cluster: Cluster, progress: Progress) -> None:
-    """Keep the windows and freezes as they are written, until cancelled. The engine asks for them
-    on each tick, so a new freeze stops the run as one does that was known before."""
-    said = ""
+    """Reload the maintenance windows and change freezes periodically until canceled.
+
+    The engine checks them on every tick, so a freeze that is added during a run also stops it.
+    """
+    last_error = ""
     while True:
         await cluster.clock.sleep(READ_EVERY)
-        mistake = _read_schedule(cluster)
-        if mistake and mistake != said:
-            progress.says(f"no new freeze or window counts until this is mended: {mistake}")
-        said = mistake
+        error = _read_schedule(cluster)
+        if error and error != last_error:
+            progress.says(f"using the previous windows and freezes until this is fixed: {error}")
+        last_error = error
 
 
 def _read_schedule(cluster: Cluster) -> str:
-    """Read the windows and freezes again; return the mistake that keeps them as before, or ""."""
+    """Reload the maintenance windows and change freezes; return the error message or ""."""
     try:
         cluster.read_schedule()
     except ConfigError as error:
@@ -157,26 +176,29 @@ def _read_schedule(cluster: Cluster) -> str:
 async def _unapproved(
     cluster: Cluster, plan: Plan, run: str, progress: Progress, *, wait: bool
 ) -> str:
-    """Return why nothing of the plan may begin, "" once it is approved; `wait` until it is. Until
-    then there is no run: nothing is held, asked or measured."""
+    """Return "" if the plan is approved, or else a message about the missing approval.
+
+    With `wait`, block until the plan is approved. No run exists before that, so pawl takes no
+    locks, sends no queries and does not start the prober.
+    """
 
     def missing() -> str:
         view = view_of(cluster.journal, run)
         return "" if view.run else approvals.of_plan(plan, view, cluster.config.policy)
 
-    why, said = missing(), ""
-    stops = " Ctrl-C ends the wait: nothing has begun." if wait else ""
+    why, last_reported = missing(), ""
+    hint = " Press Ctrl-C to stop waiting; nothing has started yet." if wait else ""
     while why:
-        if why != said:
-            progress.says(f"waiting: {why}{stops}")
-            said = why
+        if why != last_reported:
+            progress.says(f"waiting: {why}{hint}")
+            last_reported = why
         if not wait:
             break
         await cluster.clock.sleep(TICK)
         try:
             why = missing()
-        except JournalLost as lost:  # an approval may be there once it is back
-            why = str(lost)
+        except JournalLost as error:  # keep polling, since the journal may become reachable again
+            why = str(error)
     return why
 
 
@@ -185,17 +207,20 @@ def _held(cluster: Cluster, plan: Plan, view: RunView) -> hours.Held | None:
 
 
 def _tell_that_it_waits(cluster: Cluster, view: RunView, ended: RunEnded, *, wait: bool) -> None:
-    """Leave word that a run waits for its window, also one that was resumed or cut off, and if this
-    process does so too, that it goes on with it: the fleet would take the run for one at work, or
-    for one that nobody drives. Workers go on with those of a `store` anyway."""
-    note = wait and not cluster.config.store and not driven(cluster.lock, view.run)
+    """Record that a run is waiting for its maintenance window, even if resumed or interrupted.
+
+    If this process will wait and continue the run, that is noted in the lock. Without these
+    records, the fleet would treat the run as active or as abandoned. With a shared `store` the note
+    is unnecessary, because the workers pick up waiting runs.
+    """
+    will_continue = wait and not cluster.config.store and not driven(cluster.lock, view.run)
     stopped = view.outcome in ("", "interrupted") and not view.paused
-    if not (note or stopped):
+    if not (will_continue or stopped):
         return
-    with suppress(PawlError):  # another process has it by now
+    with suppress(PawlError):  # another process has taken the lock
         previous = cluster.lock.acquire()
         try:
-            if note:
+            if will_continue:
                 cluster.lock.note(replace(previous, holder=holder(), run=view.run))
             if stopped:
                 cluster.journal.append(ended)
@@ -212,15 +237,16 @@ async def abort(
     progress: Progress = SILENT,
     orders: Orders = no_orders,
 ) -> Result:
-    """End a run for good and give back what it took: cordons, taints, places in the balancer.
+    """Abort a run and revert its temporary changes: cordons, taints and load balancer drains.
 
-    Raises `Locked` when another pawl runs it: that one ends it.
+    Raises:
+        Locked: Another pawl process is executing the run. That process aborts it instead.
     """
     run = still_open(cluster.journal, run)
     plan = cluster.journal.plan(view_of(cluster.journal, run).plan)
     of_this_cluster(plan, cluster.config.cluster)
     given.abort(cluster, run, why=why, by=by)
-    check_free(cluster.lock)  # else that pawl ends the run, and its prober
+    check_free(cluster.lock)  # if locked, the lock holder stops the run and its prober
 
     async def execute(progress: Progress) -> Result:
         try:

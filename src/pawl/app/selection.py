@@ -1,4 +1,4 @@
-"""Find the plan and the run that a person means."""
+"""Resolve a plan digest, plan file or run ID from the command line to a plan and a run."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ from pawl.rules.run_view import ENDED
 
 
 def plan_named(journal: Journal, what: str) -> Plan:
-    """Return the plan of a digest (its first six digits are enough), or in a file. A file that is
-    called like a plan of the journal does not take its place."""
+    """Return the plan with the given digest (at least six digits) or from the given file.
+
+    A digest in the journal takes precedence over a file with the same name.
+    """
     try:
         return journal.plan(what)
     except KeyError:
@@ -23,7 +25,7 @@ def plan_named(journal: Journal, what: str) -> Plan:
             known = ", ".join(d[:12] for d in journal.plans()[:5]) or "none"
             raise PawlError(
                 f"no plan {what!r}: it is neither a file nor a digest in the journal "
-                f"(newest plans: {known}); make one with `pawl plan`"
+                f"(latest plans: {known}); create one with `pawl plan`"
             ) from None
     try:
         plan = decode(Path(what).read_bytes())
@@ -34,13 +36,16 @@ def plan_named(journal: Journal, what: str) -> Plan:
 
 
 def new_run(plan: Plan, now: float) -> str:
-    """Return the id of a new run of this plan that begins at `now` (Unix time)."""
+    """Return the ID for a new run of the plan that starts at `now` (Unix time)."""
     return time.strftime("%Y%m%d-%H%M%S", time.gmtime(now)) + f"-{plan.digest[:6]}"
 
 
 def choose(journal: Journal, what: str, now: float) -> tuple[Plan, str]:
-    """Return the plan and run that `what` means: a run, a plan, or "" for what is unfinished. A run
-    that has not begun yet begins at `now`."""
+    """Resolve a run ID, plan digest or plan file to a plan and a run ID.
+
+    An empty reference selects the unfinished run or the latest approved plan. If the plan has no
+    unfinished run, a new run ID is generated from `now` (Unix time).
+    """
     runs = journal.runs()
     if what in runs:
         return journal.plan(view_of(journal, what).plan), what
@@ -53,10 +58,10 @@ def choose(journal: Journal, what: str, now: float) -> tuple[Plan, str]:
 
 
 def _unfinished(journal: Journal, runs: tuple[str, ...]) -> Plan:
-    """Return the plan to run if none was named.
+    """Return the plan to run if the user did not specify one.
 
-    That is the plan of the newest run, if it is not over; else the newest approved plan that is
-    newer than every run.
+    This is the plan of the latest run if that run is unfinished. Otherwise it is the latest
+    approved plan that was created after all runs.
     """
     newer = approvals.newer(journal.plans(), {view_of(journal, r).plan for r in runs})
     approved = approvals.newest_approved(newer, view_of(journal, APPROVALS))
@@ -64,22 +69,23 @@ def _unfinished(journal: Journal, runs: tuple[str, ...]) -> Plan:
         if approved:
             raise Refused(
                 [
-                    f"run {runs[0]} is not over, and plan {approved[:12]} was approved since: say "
-                    f"which, pawl run {runs[0]} or pawl run {approved[:12]} (and end the old run "
-                    f"first, so that what it took is given back: pawl abort)."
+                    f"run {runs[0]} is unfinished, and plan {approved[:12]} was approved after it. "
+                    f"Choose one: pawl run {runs[0]} or pawl run {approved[:12]}. Before running "
+                    "the new plan, revert the old run's temporary changes with pawl abort."
                 ]
             )
         return journal.plan(view.plan)
     if approved:
         return journal.plan(approved)
-    forward = next((d for d in newer if not journal.plan(d).goes_back), "")
-    how = "make one with `pawl plan --to VERSION`"
-    if forward:
-        how = f"the newest waits for `pawl approve {forward[:12]}`"
-    raise PawlError(f"nothing to run: no run is unfinished and no new plan is approved; {how}")
+    upgrade = next((d for d in newer if not journal.plan(d).goes_back), "")
+    advice = "create one with `pawl plan --to VERSION`"
+    if upgrade:
+        advice = f"approve the latest plan with `pawl approve {upgrade[:12]}`"
+    raise PawlError(f"nothing to run: no run is unfinished and no new plan is approved; {advice}")
 
 
 def latest(journal: Journal, run: str) -> str:
+    """Return the given run ID, or the latest if it is empty. Raises PawlError if none exists."""
     runs = journal.runs()
     if run and run not in runs:
         raise PawlError(f"no run {run!r}; `pawl runs` lists them")
@@ -89,16 +95,16 @@ def latest(journal: Journal, run: str) -> str:
 
 
 def again(journal: Journal, run: str, plan: str) -> str:
-    """Return what names the same run in another call: its id, or its plan before it has begun."""
+    """Return the argument that selects a run: its ID, or its plan if it has not started yet."""
     return run if run in journal.runs() else plan
 
 
 def still_open(journal: Journal, run: str) -> str:
-    """Return the id of a run that is not over, the newest for ""; raise `Refused` if it is over."""
+    """Return the given run ID, or the latest if it is empty. Raises `Refused` if it has ended."""
     run_id = latest(journal, run)
     outcome = view_of(journal, run_id).outcome
     if outcome in ENDED:
-        raise Refused([f"{run_id} has ended already ({outcome}); `pawl runs` lists them all."])
+        raise Refused([f"{run_id} has already ended ({outcome}); `pawl runs` lists all runs."])
     return run_id
 
 
@@ -107,7 +113,7 @@ def of_this_cluster(plan: Plan, cluster: str) -> None:
     if plan.cluster != cluster:
         raise Refused(
             [
-                f"plan {plan.digest[:12]} was made for the cluster {plan.cluster}, and pawl.yaml "
-                f"describes {cluster}: give the --config of {plan.cluster}, or make a new plan."
+                f"plan {plan.digest[:12]} was made for the cluster {plan.cluster}, but pawl.yaml "
+                f"describes {cluster}. Pass the --config of {plan.cluster}, or create a new plan."
             ]
         )

@@ -1,4 +1,4 @@
-"""What runs now, read live from every component."""
+"""Read the live state of every cluster component."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from pawl.model.facts.cluster import ClusterState
 
 
 async def status(cluster: Tools) -> ClusterState:
-    """Read every component at its own address, and return what runs. What could not be read stands
-    in `unread` of it; `complete` is False then."""
+    """Query every component directly and return the current cluster state.
+
+    Sources that could not be read are listed in the state's `unread`, and `complete` is then False.
+    """
     return await cluster.observer.observe()

@@ -1,4 +1,4 @@
-"""Ask Terraform what a roll would do to a module, and tell what makes it unsafe."""
+"""Check a Terraform module for problems that would make replacing machines unsafe."""
 
 from __future__ import annotations
 
@@ -11,12 +11,17 @@ from pawl.terraform.advice import Advice
 from pawl.terraform.plan import OUTPUT, Declared, TerraformPlan, declared
 
 NEVER = "0.0.1"
-"""A version that nothing has: whatever follows it is seen in a plan."""
+"""A version that no machine runs, so every resource that depends on it changes in a plan."""
 
 
 async def check(terraform: Terraform) -> tuple[Advice, ...]:
-    """Return what to fix, what pawl refuses first. A plan for each machine is made, and none of
-    them is applied. Raises StepFailed with Terraform's own words where it cannot plan at all."""
+    """Return recommended fixes for a Terraform module, starting with those that block an upgrade.
+
+    Runs `terraform plan` once per machine and never applies anything.
+
+    Raises:
+        StepFailed: Terraform cannot create a plan. The error contains Terraform's output.
+    """
     try:
         return await _check(terraform)
     finally:
@@ -25,14 +30,14 @@ async def check(terraform: Terraform) -> tuple[Advice, ...]:
 
 async def _check(terraform: Terraform) -> tuple[Advice, ...]:
     await terraform.prepare()
-    plain = await terraform.plan()
+    baseline = await terraform.plan()
     try:
         machines = declared(await terraform.output(OUTPUT))
     except ValueError as error:
         return (Advice(what=str(error)),)
     found: list[Advice] = []
     if not machines:
-        found.append(advice.no_output(plain))
+        found.append(advice.no_output(baseline))
     try:
         changed = await terraform.plan(image={n: _image(m, 1) for n, m in machines.items()})
     except StepFailed as failed:
@@ -46,7 +51,7 @@ async def _check(terraform: Terraform) -> tuple[Advice, ...]:
         if number == 0:
             other = await _replaced(terraform, name, machine, 2)
             found += advice.epoch_lost(plan, other, machine)
-            found += await _unprotected(terraform, plain, machine)
+            found += await _unprotected(terraform, baseline, machine)
     return advice.once(found)
 
 
@@ -61,7 +66,7 @@ async def _replaced(
 async def _unprotected(
     terraform: Terraform, plain: TerraformPlan, machine: Declared
 ) -> list[Advice]:
-    """Ask for a plan that makes the disk anew: one that is protected gives an error."""
+    """Check that a machine's disk is protected, by confirming that a plan to replace it fails."""
     disk = advice.disk_of(plain, machine)
     if disk is None:
         return []

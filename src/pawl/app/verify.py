@@ -1,4 +1,4 @@
-"""Judge by measurements whether what runs on new nodes is as good as what ran before."""
+"""Compare the metrics of workloads on upgraded nodes with those on nodes not yet upgraded."""
 
 from __future__ import annotations
 
@@ -24,12 +24,15 @@ if TYPE_CHECKING:
     from pawl.app.wiring import Session
 
 MINUTES = 30.0
-"""How far back is judged where no run says since when there are new nodes."""
+"""Length of the evaluated period when no run has recorded when the first node was upgraded."""
 
 
 class Sides(NamedTuple):
-    """`since`: when the first new node came, None where nobody knows; `turned`: when each node
-    was swapped in place."""
+    """The names of the upgraded (`new`) and not yet upgraded (`old`) nodes.
+
+    `since` is the time of the first node upgrade, or None if unknown. `turned` holds the time at
+    which each node was upgraded in place.
+    """
 
     new: frozenset[str]
     old: frozenset[str]
@@ -40,49 +43,53 @@ class Sides(NamedTuple):
 async def judge_now(
     session: Session, measurer: Measurer, new: Sequence[str] = (), minutes: float | None = None
 ) -> Judgement:
-    """Judge the last `minutes`, or the time since the run's first new node.
+    """Evaluate the metric checks over the last `minutes`, or since the run's first upgraded node.
 
-    `new` are the nodes to take for new; without them the run or the kubelets' versions tell.
+    `new` lists the nodes to treat as upgraded. By default they are derived from the unfinished run
+    or from the kubelet versions.
     """
     now = session.clock.now()
     since = begun = now - (MINUTES if minutes is None else minutes) * 60
     if new:
-        sides = _named(new, {p.node for p in await measurer.pods(since, now)})
+        groups = _named(new, {p.node for p in await measurer.pods(since, now)})
     else:
-        sides = await new_and_old(session.observer, session.journal)
-        if sides.since is not None and minutes is None:
-            since = max(sides.since, now - session.config.policy.gates.window)
-            begun = sides.since
+        groups = await new_and_old(session.observer, session.journal)
+        if groups.since is not None and minutes is None:
+            since = max(groups.since, now - session.config.policy.gates.window)
+            begun = groups.since
     measured = await measurer.measure(
         Situation(
-            new=sides.new, old=sides.old, since=since, begun=begun, now=now, turned=sides.turned
+            new=groups.new, old=groups.old, since=since, begun=begun, now=now, turned=groups.turned
         )
     )
-    readings = [*judge(measured.sides), *measured.rules]
-    return sum_up(readings, at=now, since=since, errors=measured.errors)
+    results = [*judge(measured.sides), *measured.rules]
+    return sum_up(results, at=now, since=since, errors=measured.errors)
 
 
 def _named(new: Sequence[str], nodes: set[str]) -> Sides:
     if unknown := [n for n in new if n not in nodes]:
         raise ConfigError(
-            "--new", [f"no pod runs on a node {n}, as far as metrics tell" for n in unknown]
+            "--new", [f"the metrics show no pods on a node named {n}" for n in unknown]
         )
     return Sides(frozenset(new), frozenset(nodes - set(new)), None, {})
 
 
 async def new_and_old(observer: Observer, journal: Journal) -> Sides:
-    """Return the new nodes and the old ones: by the plan of an unfinished run, else by the
-    kubelets' versions. Raises `Unreachable` if no nodes can be read."""
+    """Split the nodes into upgraded and old, by the unfinished run's plan or by kubelet version.
+
+    Raises:
+        Unreachable: The nodes could not be listed.
+    """
     state = await observer.observe()
     if not state.nodes:
-        lost = why_unread(state.unread)
-        raise Unreachable(f"which nodes are new cannot be told ({lost}); name them with --new")
+        cause = why_unread(state.unread)
+        raise Unreachable(f"cannot determine which nodes are new ({cause}); list them with --new")
     for run in journal.runs()[:1]:
         view = view_of(journal, run)
         if view.plan and view.outcome not in ENDED:
             plan = journal.plan(view.plan)
-            sides = split_of_plan(plan, state)
-            return Sides(*sides, first_new_node(plan, view), turned(plan, view))
+            groups = split_of_plan(plan, state)
+            return Sides(*groups, first_new_node(plan, view), turned(plan, view))
     return Sides(*split_by_version(state), None, {})
 
 
@@ -95,11 +102,11 @@ async def judge_past(
     keep: bool,
     told: Callable[[Window], None],
 ) -> History:
-    """Judge past windows in which nothing was upgraded: how often would it have cried wolf?
+    """Measure the false alarm rate of the metric checks on past periods without an upgrade.
 
-    `keep`: the answer is the proof that lets gates stop a run.
+    With `keep`, the result is saved as the backtest that allows the checks to stop a run.
     """
-    found = await backtest(
+    history = await backtest(
         measurer,
         digest=session.measuring.digest,
         now=session.clock.now(),
@@ -109,12 +116,12 @@ async def judge_past(
         told=told,
     )
     if keep:
-        session.measuring.proofs.save(found)
-    return found
+        session.measuring.proofs.save(history)
+    return history
 
 
 def _own_runs(journal: Journal, warm_up: float) -> list[tuple[float, float]]:
-    """Return (begin, end) of each of pawl's own runs, which are no time without an upgrade."""
+    """Return the (start, end) time of each pawl run, which a backtest must exclude."""
     spans = []
     for run in journal.runs():
         events = journal.events(run)

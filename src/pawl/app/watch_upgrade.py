@@ -1,4 +1,4 @@
-"""Run another tool's upgrade command with pawl's prober and gates beside it, and report on it."""
+"""Run another tool's upgrade command while pawl probes the cluster and checks its metrics."""
 
 from __future__ import annotations
 
@@ -25,30 +25,35 @@ from pawl.report.measured import measure
 from pawl.report.report import Report
 
 LOOK = 10.0
-"""Seconds between two readings of what runs."""
+"""Interval between polls of the cluster state."""
 PARTS: frozenset[Part] = frozenset({"etcd", "api", "nodes"})
-"""What they read; hosts are left alone."""
+"""The parts of the cluster state to refresh on each poll. Hosts are not contacted."""
 
 
 class Command(AbstractContextManager["Command"], Protocol):
-    """A command in the person's terminal. While its context is open, pawl is not ended by what
-    asks the command to end."""
+    """An external command that runs in the user's terminal.
+
+    While its context is active, signals that interrupt the command do not terminate pawl.
+    """
 
     words: tuple[str, ...]
 
     async def run(self) -> int:
-        """Return its exit code."""
+        """Run the command and return its exit code."""
         ...
 
     async def asked(self) -> None:
-        """Return as soon as somebody has asked for the end."""
+        """Wait until the user interrupts the command."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Watched:
-    """A cluster while another tool upgrades it. `before`: seconds that are measured beforehand.
-    `gating` is None where no metrics are known, and `every` its seconds between two looks."""
+    """The components that monitor a cluster while another tool upgrades it.
+
+    `before` is the length of the baseline measurement and `every` is the interval between metric
+    checks, both in seconds. `gating` is None if no metrics server is configured.
+    """
 
     clock: Clock
     prober: Prober
@@ -67,25 +72,27 @@ async def watch(
     after: float,
     says: Callable[[str], None],
 ) -> tuple[int, Report]:
-    """Run the command, and return its exit code and the report.
+    """Run an external upgrade command, and return its exit code and a report on the user impact.
 
-    The prober measures from `cluster.before` seconds before it until `after` seconds after its end,
-    or until somebody asks for the end. Raises PawlError where nothing can be measured; then the
-    command has not begun.
+    The prober runs from `cluster.before` seconds before the command starts until `after` seconds
+    after it exits, or until the user interrupts.
+
+    Raises:
+        PawlError: The cluster cannot be measured. The command has not been started.
     """
     prober, clock = cluster.prober, cluster.clock
     new = not prober.runs()
-    seen = _Seen(cluster, await cluster.observer.observe(), says)  # or Unreachable, at once
+    poller = _Seen(cluster, await cluster.observer.observe(), says)  # fails early if unreachable
     await prober.start()
     try:
         if new and cluster.before:
-            says(f"measuring the cluster as it is for {cluster.before:g} s")
+            says(f"measuring the baseline for {cluster.before:g} s")
             await clock.sleep(cluster.before)
         with command:
             start = clock.now()
             async with anyio.create_task_group() as group:
-                group.start_soon(seen.keep)
-                group.start_soon(seen.judge)
+                group.start_soon(poller.keep)
+                group.start_soon(poller.judge)
                 code = await command.run()
                 end = clock.now()
                 says(f"the command ended with exit code {code}; measuring {after:g} s more")
@@ -93,27 +100,29 @@ async def watch(
                     await command.asked()
                 group.cancel_scope.cancel()
             until = clock.now()
-            await seen.last()
+            await poller.last()
             await prober.stop()
     except BaseExceptionGroup as errors:
         raise innermost(errors) from None
     finally:
         with anyio.CancelScope(shield=True):
             await prober.stop()
-    ran = Ran(words=command.words, start=start, end=end, until=until, code=code, by=by)
-    records = prober.records(min(start, ran.quiet.start), until)
-    measured = measure(records, start, until, ran.quiet)
-    return code, report_of(run, ran, seen.states, measured, seen.judgement)
+    execution = Ran(words=command.words, start=start, end=end, until=until, code=code, by=by)
+    records = prober.records(min(start, execution.quiet.start), until)
+    measured = measure(records, start, until, execution.quiet)
+    return code, report_of(run, execution, poller.states, measured, poller.judgement)
 
 
 def new_id(at: float) -> str:
-    """Return a name for what begins at `at` (Unix time), as runs have them."""
+    """Return a unique ID in the format of a run ID for the start time `at` (Unix time)."""
     return time.strftime("%Y%m%d-%H%M%S", time.gmtime(at)) + f"-{secrets.token_hex(3)}"
 
 
 class _Seen:
-    """Readings of the cluster, from before the command until after it. What fails here is told, and
-    never ends the command."""
+    """Collects cluster states and metric check results while an external command runs.
+
+    Errors are reported and never stop the command.
+    """
 
     def __init__(self, cluster: Watched, first: ClusterState, says: Callable[[str], None]) -> None:
         self.states = [first]
@@ -122,29 +131,29 @@ class _Seen:
         self._says = says
 
     async def keep(self) -> None:
-        """Read the cluster again and again until cancelled."""
+        """Poll the cluster state until canceled."""
         while True:
             await self._cluster.clock.sleep(LOOK)
             await self._read(whole=False)
 
     async def judge(self) -> None:
-        """Judge the gates until cancelled, and tell each verdict that differs from the last."""
+        """Evaluate the metric checks until canceled, and report each change of verdict."""
         while self._cluster.gating is not None:
             await self._cluster.clock.sleep(self._cluster.every)
             await self._judged()
 
     async def last(self) -> None:
-        """Read and judge everything once more at the end."""
+        """Read the full cluster state and evaluate the metric checks one last time."""
         await self._read(whole=True)
         await self._judged()
 
     async def _read(self, *, whole: bool) -> None:
-        observer, known = self._cluster.observer, self.states[-1]
+        observer, previous = self._cluster.observer, self.states[-1]
         try:
-            read = observer.observe(known) if whole else observer.refresh(known, parts=PARTS)
-            self.states.append(_sharing(known, await read))
-        except Exception as error:  # of whatever kind: the command goes on
-            self._says(f"what runs was not read: {error}")
+            read = observer.observe(previous) if whole else observer.refresh(previous, parts=PARTS)
+            self.states.append(_sharing(previous, await read))
+        except Exception as error:  # no error may stop the command
+            self._says(f"could not read the cluster state: {error}")
 
     async def _judged(self) -> None:
         gating = self._cluster.gating
@@ -153,16 +162,18 @@ class _Seen:
         before = self.judgement.verdict if self.judgement else ""
         try:
             self.judgement = await judge_around(gating, self.states, self._cluster.clock.now())
-        except Exception as error:  # the same
-            self._says(f"gates: {error}")
+        except Exception as error:  # no error may stop the command
+            self._says(f"metric checks: {error}")
             return
         if self.judgement.verdict != before:
-            self._says(f"gates {self.judgement.verdict}: {self.judgement.why}")
+            self._says(f"metric checks {self.judgement.verdict}: {self.judgement.why}")
 
 
 def _sharing(known: ClusterState, state: ClusterState) -> ClusterState:
-    """Return the state with the same objects for nodes that have not changed: a roll of a thousand
-    of them takes a day, and thousands of readings."""
+    """Return the cluster state with unchanged nodes shared with the previous state, to save memory.
+
+    Upgrading a thousand nodes takes a day and produces thousands of states.
+    """
     before = {n.name: n for n in known.nodes}
     nodes = tuple(old if (old := before.get(n.name)) == n else n for n in state.nodes)
     return replace(state, nodes=nodes)

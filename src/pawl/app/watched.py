@@ -1,4 +1,4 @@
-"""What watches a cluster while another tool upgrades it: by its pawl.yaml, or a kubeconfig."""
+"""Set up monitoring for `pawl watch-upgrade` from a pawl.yaml or a kubeconfig."""
 
 from __future__ import annotations
 
@@ -23,10 +23,13 @@ from pawl.probes.kubeconfig import current
 async def open_watched(
     config: Path | None, kubeconfig: Path | None, evidence: Path
 ) -> AsyncIterator[Watched]:
-    """Yield what watches the cluster. With a kubeconfig alone the prober writes below `evidence`.
+    """Yield the prober and observer for a cluster that another tool is about to upgrade.
 
-    Raises ConfigError where there is neither, and `Locked` while a pawl runs something there: its
-    prober measures already.
+    With only a kubeconfig, the prober writes its records under the `evidence` directory.
+
+    Raises:
+        ConfigError: Neither a pawl.yaml nor a kubeconfig is available.
+        Locked: Another pawl process is running on this cluster and is already probing it.
     """
     async with open_cluster(config, kubeconfig) as cluster:
         if isinstance(cluster, Session):
@@ -54,8 +57,10 @@ def _by_api(cluster: ApiOnly, evidence: Path) -> Watched:
 
 
 def config_of(kubeconfig: Path, config: Config) -> Config:
-    """Return `config` for the cluster of a kubeconfig, which it names and of which it holds
-    nothing."""
+    """Return `config` with the cluster name and API endpoint taken from a kubeconfig.
+
+    The result refers to the kubeconfig by path and does not include its credentials.
+    """
     context = current(kubeconfig)
     api = ApiConfig(endpoint=context.cluster.server, kubeconfig=str(kubeconfig.absolute()))
     return msgspec.structs.replace(config, cluster=context.cluster_name, api=api)

@@ -1,4 +1,4 @@
-"""The ways back of one run, as `pawl rollback` and a page ask for them: data, nothing printed."""
+"""Compute the rollback paths of a run for `pawl rollback` and the web UI."""
 
 from __future__ import annotations
 
@@ -26,10 +26,11 @@ from pawl.rules.run_view import RunView
 
 
 class WaysBack(msgspec.Struct, frozen=True, kw_only=True):
-    """The open ways back of a run, nearest first.
+    """The available rollback paths of a run, nearest first.
 
-    `made`: the run's snapshots whose files still exist, by the step that made them. `lost`: a
-    sentence for each snapshot that a way back needs and whose file is missing."""
+    `made` holds the run's etcd snapshots whose files still exist, keyed by the step that took them.
+    `lost` holds a message for each snapshot that a path needs but whose file is missing.
+    """
 
     plan: Plan
     view: RunView
@@ -40,8 +41,11 @@ class WaysBack(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Taken(msgspec.Struct, frozen=True, kw_only=True):
-    """How a way is taken: by a plan of pawl's, or by commands that put a snapshot back, "" for
-    neither. `then`: after the plan the same way is asked for again, and gives the commands."""
+    """The procedure for a rollback path: either a plan or a script that restores an etcd snapshot.
+
+    If `then` is true, the plan only prepares a restore. Requesting the same path after the plan has
+    run returns the script.
+    """
 
     way: Way
     plan: Plan | None = None
@@ -50,8 +54,12 @@ class Taken(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def ways_back(session: Tools, run: str) -> WaysBack:
-    """Read the cluster and tell the ways back of this run. Raises `Refused` when the cluster could
-    not be read, but for what the run itself has left stopped."""
+    """Observe the cluster and return the available rollback paths of a run.
+
+    Raises:
+        Refused: Part of the cluster is unavailable, other than components that the run itself
+            stopped, or the hosts have no record of the run's plan.
+    """
     view = view_of(session.journal, run)
     plan = session.journal.plan(view.plan)
     if not await plan_records.read(session, plan):  # a rollback copies values from this plan
@@ -59,52 +67,59 @@ async def ways_back(session: Tools, run: str) -> WaysBack:
             [
                 f"PAWL-P006 run {run}: no etcd or control plane host has a record that pawl "
                 f"started plan {plan.digest[:12]}, so pawl does not derive a rollback from it. "
-                "Plan the way to the older version instead, with `pawl plan --to VERSION`."
+                "Plan a downgrade to the older version instead, with `pawl plan --to VERSION`."
             ]
         )
     state = await observe_twice(session.observer, session.clock)
-    silent = [u for u in state.unread if not interrupted.explained(u, state, plan.target)]
-    if silent:
-        reasons = [f"{source} could not be read: {why}" for source, why in merge_unread(silent)]
+    unavailable = [u for u in state.unread if not interrupted.explained(u, state, plan.target)]
+    if unavailable:
+        reasons = [
+            f"{source} could not be read: {why}" for source, why in merge_unread(unavailable)
+        ]
         reasons.append(
-            "which ways back are open can only be told from the whole cluster: bring "
-            "back first what does not answer."
+            "pawl needs the full cluster state to determine the available rollback paths. "
+            "Restore the unavailable components first."
         )
         raise Refused(reasons)
-    made: dict[str, Kept] = {}
-    for kept in backup.kept(session.journal.evidence(backup.EVIDENCE)):
-        there = await session.etcd.saved(Path(kept.backup.path), kept.backup.size)
-        if kept.run == run and there:
-            made[kept.backup.step] = kept
-    told = open_ways(plan, view, state)
-    lost = tuple(
-        f"the snapshot of {w.kept}, which would lead back, is not where it was saved."
-        for w in told
-        if w.restores and w.kept not in made
+    snapshots: dict[str, Kept] = {}
+    for snapshot in backup.kept(session.journal.evidence(backup.EVIDENCE)):
+        exists = await session.etcd.saved(Path(snapshot.backup.path), snapshot.backup.size)
+        if snapshot.run == run and exists:
+            snapshots[snapshot.backup.step] = snapshot
+    candidates = open_ways(plan, view, state)
+    missing = tuple(
+        f"the snapshot of {w.kept}, which a rollback needs, is no longer where it was saved."
+        for w in candidates
+        if w.restores and w.kept not in snapshots
     )
-    ways = tuple(w for w in told if not w.restores or w.kept in made)
-    return WaysBack(plan=plan, view=view, state=state, ways=ways, made=made, lost=lost)
+    paths = tuple(w for w in candidates if not w.restores or w.kept in snapshots)
+    return WaysBack(plan=plan, view=view, state=state, ways=paths, made=snapshots, lost=missing)
 
 
 async def take(found: WaysBack, session: Tools, to_step: str = "") -> Taken:
-    """Return how the way back to `to_step` is taken, by default the nearest. Raises `Refused` with
-    the reasons when it is closed, or when there is none, and `ArtifactError` when an old release
-    that is to run on a new machine cannot be had."""
+    """Return the procedure for rolling back to `to_step`, by default along the nearest path.
+
+    Raises:
+        Refused: The requested path is unavailable, or there is no rollback path.
+        ArtifactError: An old release that a new machine needs cannot be downloaded.
+    """
     config, state = session.config, found.state
-    named = next((w for w in found.ways if w.kept == to_step), None)
+    selected = next((w for w in found.ways if w.kept == to_step), None)
     if not to_step and found.ways:
-        named = found.ways[0]
-    if named is None or not named.restores:
-        kept = named.kept if named else to_step
-        plan = plan_back(found.plan, found.view, state, config, kept)
+        selected = found.ways[0]
+    if selected is None or not selected.restores:
+        target_step = selected.kept if selected else to_step
+        plan = plan_back(found.plan, found.view, state, config, target_step)
         plan = await completed(plan, state, session.artifacts, session.runtime)
-        return Taken(way=named or Way(exit=plan.steps[0].exit, kept=to_step), plan=plan)
-    made = found.made[named.kept]
-    versions = restore.restored(found.plan, state, made)
-    before = plan_before_restore(found.plan, found.view, state, config, named.kept, versions)
-    if before is not None:
-        before = await completed(before, state, session.artifacts, session.runtime)
-        return Taken(way=named, plan=before, then=True)
+        return Taken(way=selected or Way(exit=plan.steps[0].exit, kept=to_step), plan=plan)
+    snapshot = found.made[selected.kept]
+    versions = restore.restored(found.plan, state, snapshot)
+    preparation = plan_before_restore(
+        found.plan, found.view, state, config, selected.kept, versions
+    )
+    if preparation is not None:
+        preparation = await completed(preparation, state, session.artifacts, session.runtime)
+        return Taken(way=selected, plan=preparation, then=True)
     verifier = (
         sys.executable,
         "-m",
@@ -113,12 +128,14 @@ async def take(found: WaysBack, session: Tools, to_step: str = "") -> Taken:
         "verify",
         f"--config={session.path.absolute()}",
     )
-    return Taken(way=named, commands=restore.script(state, config, made, versions, verifier))
+    return Taken(way=selected, commands=restore.script(state, config, snapshot, versions, verifier))
 
 
 async def nodes_back(found: WaysBack, session: Tools) -> Plan:
-    """Return the plan that takes back the nodes, or the add-on that was changed last, and nothing
-    else. Raises `Refused` when the newest change is another."""
+    """Return a plan that rolls back only the nodes or the most recently changed add-on.
+
+    Raises `Refused` if the run's latest change was to something else.
+    """
     if not found.ways or found.plan.after(found.ways[0].kept).phase not in ("nodes", "add-ons"):
         raise Refused(
             [
@@ -126,6 +143,6 @@ async def nodes_back(found: WaysBack, session: Tools) -> Plan:
                 "`pawl rollback` to list the rollback paths."
             ]
         )
-    taken = await take(found, session)
-    assert taken.plan is not None  # what is kept is all but the nodes, and these go back by a plan
-    return taken.plan
+    procedure = await take(found, session)
+    assert procedure.plan is not None  # rolling back only nodes never needs a snapshot restore
+    return procedure.plan

@@ -1,9 +1,8 @@
-"""Where a cluster with a pawl.yaml gets its concrete adapters.
+"""The composition root: builds the concrete adapters for a cluster from its pawl.yaml.
 
-`open_session(path)` reads pawl.yaml and hands out everything that a command may need, behind the
-ports. Adapters are imported and connected when they are first used, so that `pawl runs` opens no
-SSH connection and `pawl run --help` pays for no SSH library. Leaving the context closes what was
-opened.
+`open_session(path)` reads pawl.yaml and provides every port that a command may need. Adapters are
+imported and connected on first use, so `pawl runs` opens no SSH connection and `pawl run --help`
+does not import the SSH library. Leaving the context closes all open connections.
 """
 
 from __future__ import annotations
@@ -57,20 +56,20 @@ if TYPE_CHECKING:
     from pawl.ports.workloads import WorkloadReader
 
 LIST_SECONDS = 30.0
-"""Deadline of one request of a scan: a page of a long list takes its time on a busy API server."""
+"""Timeout for one list request in a scan. A page of a long list is slow on a busy API server."""
 
 
 def as_many_files_as_allowed() -> None:
-    """Raise the limit of open files: connections to all hosts, or all journals, are kept open."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    """Raise the open file limit to its maximum, since pawl keeps many hosts or journals open."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(OSError, ValueError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
 
 
 class Session:
-    """One cluster as one command sees it: its configuration and its ports.
+    """A cluster's configuration and adapters for the duration of one command.
 
-    Relative paths of pawl.yaml were made absolute when it was read.
+    Relative paths in pawl.yaml have already been made absolute in `config`.
     """
 
     def __init__(
@@ -80,7 +79,7 @@ class Session:
         self.path = path
         self._stack, self._files = stack, files
 
-    # -- on this machine ---------------------------------------------------------------------------
+    # -- local state -------------------------------------------------------------------------------
 
     @property
     def state_dir(self) -> Path:
@@ -88,7 +87,7 @@ class Session:
         return Path(self.config.state)
 
     def read_schedule(self) -> None:
-        """Take the windows and freezes that its files have now into `config`."""
+        """Reload the maintenance windows and change freezes from disk into `config`."""
         if self._files is not None:
             self.config = self._files.anew(self.config)
 
@@ -205,7 +204,7 @@ class Session:
         return connections
 
     async def closed_hosts(self) -> tuple[str, ...]:
-        """Return a sentence for each host of pawl.yaml on which pawl cannot work."""
+        """Return an error message for each configured host where pawl cannot log in as root."""
         names = [h.name for h in self.config.hosts]
         return await self.connections.closed(names, self.config.policy.timeouts.read)
 
@@ -232,16 +231,17 @@ class Session:
         return LiveKubeadm(self.hosts, self.kube_client, layout, timeouts)
 
     async def readings(self) -> tuple[Reading, ...]:
-        """Return what all hosts have in use, with the files that a binary may be tested with."""
+        """Return the features in use on each host, with the config files for testing new
+        binaries."""
         from pawl.adapters.hosts.inuse import UseReader
 
-        # Units, files and processes of a host take it longer than its plain facts do.
+        # Reading systemd units, files and processes takes longer than reading basic host facts.
         seconds = 3 * self.config.policy.timeouts.read
         reader = UseReader(self.connections, self.config.layout, seconds)
         return await reader.read(self.inventory.all())
 
     async def uses(self) -> tuple[HostUse, ...]:
-        """Return what all hosts have in use."""
+        """Return the flags and features that are in use on each host."""
         return tuple(r.use for r in await self.readings())
 
     @cached_property
@@ -254,7 +254,8 @@ class Session:
 
     @property
     def _way(self) -> Way:
-        """Return how requests reach etcd and the API."""
+        """Return the transport for etcd and Kubernetes API requests: direct or tunneled over
+        SSH."""
         from pawl.adapters.ways import directly
 
         if not self.config.ssh.forward:
@@ -285,7 +286,7 @@ class Session:
         return ListCache()
 
     def gathering(self) -> AbstractContextManager[None]:
-        """Ask the API for each list only once until the end of the block."""
+        """Cache Kubernetes API list responses until the block ends."""
         return self._gathered.gathering()
 
     @cached_property
@@ -294,11 +295,11 @@ class Session:
 
     @cached_property
     def patient_client(self) -> KubeClient:
-        """Return a client with a longer deadline, for long lists."""
+        """Return a Kubernetes API client with a longer timeout, for large list requests."""
         return self._client(max(LIST_SECONDS, self.config.policy.timeouts.read))
 
     def _client(self, seconds: float) -> KubeClient:
-        """Return a client of the API; `seconds` is the deadline of one request."""
+        """Return a new Kubernetes API client with a per-request timeout of `seconds`."""
         from pawl.adapters.kube import KubeClient
         from pawl.adapters.observer.live import api_urls
 
@@ -357,7 +358,7 @@ class Session:
         return ApiWorkloads(self.kube_client)
 
     async def api_facts(self) -> ApiFacts:
-        """Return the facts of the API that some release notes depend on."""
+        """Return the facts from the Kubernetes API that determine which release notes apply."""
         from pawl.adapters.kube.access import api_facts
 
         return await api_facts(self.kube_client)
@@ -366,7 +367,7 @@ class Session:
 
     @cached_property
     def balancer(self) -> Balancer | None:
-        """Return the load balancer, None where pawl drives none."""
+        """Return the load balancer adapter, or None if pawl does not control a load balancer."""
         from pawl.app.wired.balancer import balancer
 
         return balancer(self)
@@ -425,12 +426,17 @@ class Session:
 async def open_session(
     path: Path | str | None = None, *, offline: bool = False, fleet: Path | None = None
 ) -> AsyncIterator[Session]:
-    """Yield the cluster that a pawl.yaml describes, by default the one that `find_config` finds.
-    Raises ConfigError with every mistake in it.
+    """Load a pawl.yaml and yield a session for the cluster that it describes.
 
-    `offline`: for what the journal alone answers, so that a key that was moved does not hold up a
-    pause. `fleet`: a fleet.yaml whose windows and freezes hold the cluster's runs too, and whose
-    page shows them.
+    Args:
+        path: The pawl.yaml to load. Defaults to the file that `find_config` finds.
+        offline: Skip the checks of credential files. Use this for commands that need only the
+            journal, so that a missing key cannot block `pawl pause`.
+        fleet: A fleet.yaml whose maintenance windows and change freezes also apply to this cluster,
+            and whose web UI shows its runs.
+
+    Raises:
+        ConfigError: The configuration is invalid. The error lists every problem.
     """
     from pawl.adapters.config import find_config
     from pawl.adapters.config.schedule_files import ScheduleFiles, load_under

@@ -1,4 +1,4 @@
-"""Plan how the pods of a cluster would leave their nodes."""
+"""Plan how a cluster's pods would be moved off their nodes during an upgrade."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pawl.workloads.facts import Workloads
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The workloads of a cluster, and the policy that limits a run there."""
+    """A cluster's workloads, and the policy that limits how a run may move them."""
 
     facts: Workloads
     policy: PolicyConfig
@@ -34,10 +34,17 @@ async def live(config: Path | None) -> Seen:
 def plan_moves(
     seen: Seen, release: str = "", *, nodes: Sequence[str] = (), surge: int | None = None
 ) -> MovePlan:
-    """Plan the moves of a roll to `release`.
+    """Plan the workload moves for a rolling replacement of nodes with `release`.
 
-    `nodes`: only these. `surge`: new nodes at a time, 0 for all; without it a cluster's own limit,
-    behind a canary. Raises ConfigError for a node that is not there.
+    Args:
+        seen: The cluster's workloads and policy.
+        release: The Kubernetes version of the new nodes.
+        nodes: The nodes to replace. Defaults to all workers.
+        surge: The number of new nodes to add at a time, or 0 for all at once. Defaults to a canary
+            node followed by `policy.limits.max_surge` at a time.
+
+    Raises:
+        ConfigError: A node in `nodes` does not exist.
     """
     if unknown := sorted(set(nodes) - {n.name for n in seen.facts.nodes}):
         raise ConfigError("--node", [f"there is no node {name}" for name in unknown])

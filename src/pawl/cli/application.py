@@ -1,7 +1,7 @@
-"""The `pawl` application: one sub-application per noun.
+"""Build the `pawl` command-line application.
 
-Sub-applications are named by import path and loaded when they are asked for, so that a command does
-not pay for the libraries of another.
+Subcommands are registered by import path and loaded on demand, so that one command does not import
+the libraries of another.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from pawl.cli.options import shown_default
 from pawl.model.errors import ConfigError
 
 FOR_PEOPLE = ("table", "text", "md", "markdown")
-"""Formats of `--output` in which commands may be completed; the others are for programs."""
+"""The `--output` formats in which the user's options are added to suggested commands."""
 
 
 def build() -> App:
-    """Return the whole command."""
+    """Return the root application with all subcommands registered."""
     app = App(
-        suppress_keyboard_interrupt=False,  # `main` says how to go on
+        suppress_keyboard_interrupt=False,  # `main` prints how to continue
         name="pawl",
         version=__version__,
         help="\n\n".join(INTRO),
@@ -40,22 +40,24 @@ def build() -> App:
 
 
 def _text_alone(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:
-    """Refuse words that are neither text nor the path of something that is there: a reason or a
-    name could not be written into the journal."""
+    """Reject arguments that are not valid UTF-8, because the journal could not store them.
+
+    Paths of existing files are exempt.
+    """
     for argument in arguments:
         for token in argument.tokens:
             if not token.value.isprintable() and not os.path.exists(token.value):
                 try:
                     token.value.encode()
                 except UnicodeEncodeError as error:
-                    why = "is not UTF-8: set the terminal and LANG to that, or use plain letters"
+                    why = "is not UTF-8. Set the terminal and LANG to UTF-8, or use ASCII only"
                     raise ConfigError(argument.name, [f"{token.value!a} {why}"]) from error
 
 
 def _remember(_: App, __: tuple[str, ...], arguments: ArgumentCollection) -> None:
-    """Note what was given that the commands need too which this one suggests."""
+    """Remember the current options, so that they can be added to the commands pawl suggests."""
     given = {a.name: a.tokens[-1] for a in arguments if a.tokens}
-    files = [a.name for a in arguments if a.hint is Path]  # where `pawl init` writes, say
+    files = [a.name for a in arguments if a.hint is Path]  # such as --output of `pawl init`
     switches = {token.keyword: "" for token in given.values() if token.keyword}
     suggested.remember(switches | {name: token.value for name, token in given.items()})
     chosen = given.get("--output")

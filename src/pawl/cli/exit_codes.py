@@ -1,19 +1,19 @@
-"""What a command's exit code says. Stable: pipelines branch on it (docs/commands.md)."""
+"""The exit codes of pawl commands. They are stable for use in pipelines (docs/commands.md)."""
 
 from __future__ import annotations
 
 DONE = 0
 FINDINGS = 1
-"""Warnings, or a gate, a figure or an approval that is not there."""
+"""There are warnings, a failed check, a missed target or a missing approval."""
 REFUSED = 2
-"""Blockers: nothing was touched."""
+"""The command found blockers and changed nothing."""
 INCOMPLETE = 3
-"""Something could not be read, and what is not read is not clean."""
+"""Some data could not be read, so the result may be missing problems."""
 ERROR = 4
-"""Usage, configuration, a run that failed, or a bug."""
+"""A usage error, an invalid configuration, a failed run, or a bug."""
 BUSY = 75
-"""Another pawl works on this cluster: ask again later (EX_TEMPFAIL of sysexits.h)."""
+"""Another pawl process is running on this cluster; retry later (EX_TEMPFAIL in sysexits.h)."""
 INTERRUPTED = 130
-"""Stopped safely by a signal."""
+"""The command was stopped safely by a signal."""
 NOBODY_READS = 141
-"""As a program that SIGPIPE ends."""
+"""The reader closed the output pipe. This is the code of a process that SIGPIPE terminates."""

@@ -1,4 +1,4 @@
-"""The cluster's facts for commands that judge: from a saved state, or read live."""
+"""Load the cluster state for read-only commands, from a saved file or from the live cluster."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pawl.model.version import reported
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """`in_use` and `api` are there only for a live cluster that was asked for more."""
+    """A cluster state, plus host usage and API facts if they were read from a live cluster."""
 
     state: ClusterState | None = None
     in_use: tuple[HostUse, ...] | None = None
@@ -26,17 +26,19 @@ class Seen:
 
 
 def state_of(saved: Path | None, config: Path | None) -> ClusterState | None:
-    """Return the state in `saved`, or of the live cluster of `config`; None if neither is given.
+    """Load the cluster state from a saved file or the live cluster; None if neither is given.
 
-    Raises ConfigError if both are given, or if one cannot be used.
+    Raises:
+        ConfigError: Both `saved` and `config` are given, or the given file is invalid.
     """
     return seen(saved, config, deep=False).state
 
 
 def seen(saved: Path | None, config: Path | None, *, deep: bool = True) -> Seen:
-    """Return the same as `state_of`; with `deep` also what a live cluster's hosts have in use."""
+    """Load the cluster state like `state_of`. With `deep`, also read a live cluster's host
+    usage."""
     if saved is not None and config is not None:
-        raise ConfigError("--state and --config", ["give one: a saved state, or a live cluster"])
+        raise ConfigError("--state and --config", ["pass only one of these options"])
     if saved is not None:
         return Seen(saved_state(saved))
     if config is None:
@@ -57,9 +59,10 @@ def seen(saved: Path | None, config: Path | None, *, deep: bool = True) -> Seen:
 
 
 def saved_state(path: Path) -> ClusterState:
-    """Return the state that `pawl status -o json` printed into a file.
+    """Load a cluster state from a file that contains the output of `pawl status -o json`.
 
-    Raises ConfigError if the file holds none, or a version in it is invalid.
+    Raises:
+        ConfigError: The file is not a saved state, or it contains an invalid version.
     """
     try:
         raw = msgspec.json.decode(path.read_bytes())
@@ -68,7 +71,7 @@ def saved_state(path: Path) -> ClusterState:
         iso_date(state.taken_at)
     except (OSError, msgspec.MsgspecError, ValueError, OverflowError, RecursionError) as error:
         raise ConfigError(str(path), [f"not a saved state: {error}"]) from error
-    told = [
+    versions = [
         *((f"etcd member {m.name}", m.version) for m in state.members),
         *((f"kube-apiserver at {a.host}", a.version) for a in state.api_servers),
         *((f"{c.component} at {c.host}", c.version) for c in state.controllers),
@@ -76,35 +79,46 @@ def saved_state(path: Path) -> ClusterState:
         *((f"kube-proxy of {n.name}", n.kube_proxy) for n in state.nodes),
         *((f"{i.component} at {h.name}", i.runs) for h in state.hosts for i in h.installed),
     ]
-    if wrong := [f"{who}: {v!r} is no version" for who, v in told if v and reported(v) != v]:
-        raise ConfigError(str(path), wrong)
+    if errors := [
+        f"{name}: invalid version {v!r}" for name, v in versions if v and reported(v) != v
+    ]:
+        raise ConfigError(str(path), errors)
     return state
 
 
 def state_for(config: Config, path: Path) -> ClusterState:
-    """Return the saved state if it belongs to the cluster of pawl.yaml.
+    """Load a saved cluster state and verify that it matches pawl.yaml.
 
-    Raises ConfigError with every difference if it belongs to another one or to an older pawl.yaml.
+    Raises:
+        ConfigError: The state is for another cluster or other hosts. All differences are listed.
     """
     state = saved_state(path)
     if state.cluster != config.cluster:
         raise ConfigError(
             str(path),
             [
-                f"is of the cluster `{state.cluster}`, and pawl.yaml of `{config.cluster}`: name "
-                "that cluster's own with --config"
+                f"is for the cluster `{state.cluster}`, but pawl.yaml is for `{config.cluster}`. "
+                "Pass the matching pawl.yaml with --config"
             ],
         )
-    there = {h.name: h.address for h in state.hosts}
-    here = {h.name: h.address for h in config.hosts}
-    wrong = [
-        f"{name} has the address {there[name]} in it, and {address} in pawl.yaml"
-        for name, address in here.items()
-        if there.get(name, address) != address
+    saved_hosts = {h.name: h.address for h in state.hosts}
+    configured_hosts = {h.name: h.address for h in config.hosts}
+    errors = [
+        f"{name} has the address {saved_hosts[name]} in this file, but {address} in pawl.yaml"
+        for name, address in configured_hosts.items()
+        if saved_hosts.get(name, address) != address
     ]
-    if config.machines.provider == "none":  # a provider's machines come and go without pawl.yaml
-        wrong += [f"{name} of pawl.yaml is not in it" for name in here if name not in there]
-        wrong += [f"{name} is in it, and not in pawl.yaml" for name in there if name not in here]
-    if wrong:
-        raise ConfigError(str(path), [*wrong, "save a new one: pawl status -o json"])
+    if config.machines.provider == "none":  # a provider's machines are not listed in pawl.yaml
+        errors += [
+            f"{name} is in pawl.yaml but not in this file"
+            for name in configured_hosts
+            if name not in saved_hosts
+        ]
+        errors += [
+            f"{name} is in this file but not in pawl.yaml"
+            for name in saved_hosts
+            if name not in configured_hosts
+        ]
+    if errors:
+        raise ConfigError(str(path), [*errors, "save the state again: pawl status -o json"])
     return state

@@ -1,4 +1,4 @@
-"""The fleet.yaml that the commands of a campaign are about."""
+"""The `--fleet` option and the loading of fleet.yaml for the `pawl fleet` commands."""
 
 from __future__ import annotations
 
@@ -14,17 +14,20 @@ from pawl.model.errors import ConfigError
 from pawl.model.settings.fleet import Fleet
 
 FleetFile = Annotated[
-    Path, Parameter(name=["--fleet", "-f"], help="The file that names clusters and waves.")
+    Path, Parameter(name=["--fleet", "-f"], help="The file that defines the clusters and waves.")
 ]
 HERE = Path("fleet.yaml")
 
 
 def load(file: Path) -> Fleet:
-    """Read fleet.yaml, and have the commands that are told name it. Raises ConfigError when it has
-    no waves."""
+    """Load fleet.yaml and remember its path for suggested commands.
+
+    Raises:
+        ConfigError: The file is invalid or defines no waves.
+    """
     fleet = load_fleet(file)
     if not fleet.waves:
-        raise ConfigError(str(file), ["waves: is missing; a campaign needs at least one"])
+        raise ConfigError(str(file), ["waves: is missing; a fleet upgrade needs at least one wave"])
     remember({"--fleet": str(file)})
-    as_many_files_as_allowed()  # each cluster's journal stays open, which takes three
+    as_many_files_as_allowed()  # each cluster's open journal uses three file descriptors
     return fleet

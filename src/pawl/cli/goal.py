@@ -1,4 +1,4 @@
-"""What was typed after `pawl plan` as a `Goal`, with every mistake told at once."""
+"""Parse and validate the options of `pawl plan`."""
 
 from __future__ import annotations
 
@@ -22,52 +22,55 @@ def goal(
     allow_untested: bool = False,
     release: Sequence[str] = (),
 ) -> Goal:
-    """Return the goal that these options mean. Raises ConfigError with every mistake in them."""
+    """Convert the options of `pawl plan` to a `Goal`. Raises ConfigError listing every problem."""
     problems: list[str] = []
     version = "" if etcd == KEEP else etcd
     if not to and not version:
-        problems.append("say what to go to: --to 1.37 (Kubernetes), --etcd 3.6, or both")
-    for name, text, of, major in (("--to", to, "Kubernetes", 1), ("--etcd", version, "etcd", 3)):
+        problems.append("specify a target: --to 1.37 (Kubernetes), --etcd 3.6, or both")
+    for name, text, product, major in (
+        ("--to", to, "Kubernetes", 1),
+        ("--etcd", version, "etcd", 3),
+    ):
         if text and not _is_version(text):
             problems.append(f"{name} {text} is neither a minor (1.37) nor a release (1.37.0)")
         elif text and Minor.parse(text).major != major:
-            problems.append(f"{name} {text} is no version of {of}: those begin with {major}.")
+            problems.append(f"{name} {text} is invalid: {product} versions begin with {major}.")
     strategies: dict[Part, Strategy] = {}
     for word in _words(strategy):
-        part, _, how = word.partition("=")
-        if part not in PARTS or how not in STRATEGIES:
+        part, _, method = word.partition("=")
+        if part not in PARTS or method not in STRATEGIES:
             problems.append(
-                f"--strategy {word}: write PART=HOW with PART one of {', '.join(PARTS)} and HOW "
+                f"--strategy {word}: expected PART=HOW with PART one of {', '.join(PARTS)} and HOW "
                 f"one of {', '.join(STRATEGIES)}"
             )
         else:
-            strategies[part] = how
+            strategies[part] = method
     chosen: list[Part] = []
     for word in _words(only):
         if word not in PARTS:
-            problems.append(f"--only {word}: there are {', '.join(PARTS)}")
+            problems.append(f"--only {word}: must be one of {', '.join(PARTS)}")
         else:
             chosen.append(word)
     if pool and chosen and "nodes" not in chosen:
-        problems.append("--pool chooses nodes, but --only leaves nodes out")
+        problems.append("--pool selects nodes, but --only excludes nodes")
     parts: tuple[Part, ...] = ("nodes",) if pool and not chosen else tuple(chosen)
-    asked: tuple[tuple[str, set[Part]], ...] = (
+    option_parts: tuple[tuple[str, set[Part]], ...] = (
         (f"--etcd {etcd}" if version else "", {"etcd"}),
         (f"--to {to}" if to else "", {"control-plane", "nodes"}),
-        *((f"--strategy {part}={how}", {part}) for part, how in strategies.items()),
+        *((f"--strategy {part}={method}", {part}) for part, method in strategies.items()),
     )
     problems += [
-        f"{option}: {'--only' if chosen else '--pool'} leaves {' and '.join(sorted(about))} out"
-        for option, about in asked
-        if option and parts and about.isdisjoint(parts)
+        f"{option}: {'--only' if chosen else '--pool'} excludes {' and '.join(sorted(affected))}"
+        for option, affected in option_parts
+        if option and parts and affected.isdisjoint(parts)
     ]
     releases: dict[str, str] = {}
     for word in _words(release):
         minor, _, exact = word.partition("=")
         if not (minor.count(".") == 1 and _is_version(minor) and is_release(exact)):
-            problems.append(f"--release {word}: write MINOR=RELEASE, for example 1.37=1.37.3")
+            problems.append(f"--release {word}: expected MINOR=RELEASE, for example 1.37=1.37.3")
         elif Version.parse(exact).minor_line != Minor.parse(minor):
-            problems.append(f"--release {word}: {exact} is no release of {minor}")
+            problems.append(f"--release {word}: {exact} is not a release of {minor}")
         else:
             releases[minor] = exact
     if problems:
@@ -85,7 +88,7 @@ def goal(
 
 
 def _words(values: Sequence[str]) -> list[str]:
-    """Return the words of repeated options and of comma-separated ones alike."""
+    """Flatten repeated and comma-separated option values into one list."""
     return [w.strip() for v in values for w in v.split(",") if w.strip()]
 
 

@@ -1,6 +1,6 @@
-"""How a run looks while it goes: a live view on a terminal, plain lines elsewhere, or NDJSON.
+"""Display a run's progress as a live terminal view, as plain log lines, or as NDJSON.
 
-All three are fed the journal's own events, so what a person saw is what the report will say.
+All three formats are rendered from journal events, so the output always matches the report.
 """
 
 from __future__ import annotations
@@ -50,15 +50,15 @@ from pawl.rules.remaining import Remaining
 from pawl.rules.run_view import MOVES
 
 AROUND = 4
-"""Steps shown before and after the running ones."""
+"""Number of steps that the live view shows before and after the running steps."""
 QUIET_SECONDS = 10.0
-"""Silence after which a heartbeat is printed, and the least time between two similar waits."""
+"""Idle time before a heartbeat is printed, and the minimum time between similar wait messages."""
 _DETAILS = re.compile(r"\d+|(?s:[;(].*)")
 """The parts of a wait's reason that change while the same wait continues."""
 
 
 class Screen(Protocol):
-    """A narrator that owns the screen between `open` and `close`."""
+    """A display for run progress that controls the terminal between `open` and `close`."""
 
     def open(self) -> None: ...
     def close(self) -> None: ...
@@ -85,9 +85,9 @@ class Interval:
 
 
 class Voice:
-    """Print lines at once, and stay silent after the reader has gone.
+    """Prints lines unbuffered, and discards them once the output is closed.
 
-    Closing the pager or the terminal does not stop the run; the journal holds all that was said.
+    Closing the pager or the terminal does not stop the run. The journal still records every event.
     """
 
     def __init__(self, out: TextIO) -> None:
@@ -107,13 +107,13 @@ class Voice:
 def silence(out: TextIO) -> None:
     """Send all further output of the stream to /dev/null, so that no write fails at exit."""
     with contextlib.suppress(OSError, ValueError):
-        nowhere = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(nowhere, out.fileno())
-        os.close(nowhere)
+        devnull = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(devnull, out.fileno())
+        os.close(devnull)
 
 
 class JsonLines(Narrator):
-    """Each event as one line of JSON. Heartbeats are not events and go to standard error."""
+    """Prints each event as a line of JSON. Heartbeats are not events and go to standard error."""
 
     def __init__(self, out: TextIO) -> None:
         self._voice = Voice(out)
@@ -135,7 +135,7 @@ class JsonLines(Narrator):
 
 
 class PlainLines(Narrator):
-    """One line per step, and per new reason of a wait; for logs and pipes."""
+    """Prints one line for each step and each new wait reason, for logs and pipes."""
 
     def __init__(self, plan: Plan, done: set[str], out: TextIO) -> None:
         self._voice = Voice(out)
@@ -170,7 +170,7 @@ class PlainLines(Narrator):
         self._voice.say(f"{elapsed:>10}  {text}".replace("\n", f"\n{'':>9}"))
 
     def line(self, event: AnyEvent) -> str:
-        """Return what the next event is told as, "" for one that is not."""
+        """Format the next journal event as a line, or return "" if the event is not displayed."""
         self._remaining.event(event)
         match event:
             case RunStarted():
@@ -179,8 +179,8 @@ class PlainLines(Narrator):
                 return f"run {event.run} {verb}, about {left} to go"
             case StepStarted():
                 self._started[event.step] = event.at
-                again = f" (attempt {event.attempt})" if event.attempt > 1 else ""
-                return f"> {event.step}{again}"
+                attempt = f" (attempt {event.attempt})" if event.attempt > 1 else ""
+                return f"> {event.step}{attempt}"
             case StepDone():
                 took = duration(event.at - self._started.get(event.step, event.at))
                 left = duration(self._remaining.seconds(event.at))
@@ -200,22 +200,22 @@ class PlainLines(Narrator):
             case Aborted():
                 return f"  aborted by {event.by}: {event.why}"
             case Quarantined():
-                return f"  node {event.node} stays behind: {event.why}"
+                return f"  node {event.node} was not upgraded: {event.why}"
             case RunEnded():
                 return f"{event.outcome}: {event.why}"
             case GatesWatched():
-                return "  gates: " + (
-                    "a fail pauses this run" if event.blocking else f"only watched, {event.why}"
+                return "  metric checks: " + (
+                    "a failure pauses this run" if event.blocking else f"advisory only, {event.why}"
                 )
             case GatesJudged():
-                news, self._gates = event.verdict != self._gates, event.verdict
-                return f"  gates {event.verdict}: {event.why}" if news else ""
+                changed, self._gates = event.verdict != self._gates, event.verdict
+                return f"  metric checks {event.verdict}: {event.why}" if changed else ""
             case Approved() | EffectIntended() | EffectDone() | Evidence():
                 return ""
 
 
 class LiveView(Narrator):
-    """The steps around the present one, the reason of each wait, a bar and the time left."""
+    """A live terminal view of the current steps, wait reasons, progress and remaining time."""
 
     def __init__(self, plan: Plan, done: set[str], console: Console) -> None:
         self._plan = plan
@@ -267,45 +267,45 @@ class LiveView(Narrator):
                 self._effect[event.step] = f"{event.effect} {event.target}"
                 if event.effect not in MOVES:
                     self._why.pop(event.step, None)
-            case Waiting():  # a command on a line of its own can be copied
+            case Waiting():  # put a command on its own line for easy copying
                 self._last = completed(event.why).replace(": pawl ", ":\npawl ")
             case GatesJudged():
-                self._gates = f"gates {event.verdict}: {event.why}"
+                self._gates = f"metric checks {event.verdict}: {event.why}"
             case RunEnded() | Paused() | Aborted():
                 self._last = completed(event.why)
 
     def _render(self) -> RenderableType:
         now = time.time()
         steps = self._plan.steps
-        present = [i for i, s in enumerate(steps) if self._status.get(s.id) == "running"]
-        if not present:
-            left = [i for i, s in enumerate(steps) if self._status.get(s.id) != "done"]
-            present = left[:1] or [len(steps) - 1]
-        first = max(0, present[0] - AROUND)
-        last = min(len(steps), present[-1] + AROUND + 1)
+        current = [i for i, s in enumerate(steps) if self._status.get(s.id) == "running"]
+        if not current:
+            pending = [i for i, s in enumerate(steps) if self._status.get(s.id) != "done"]
+            current = pending[:1] or [len(steps) - 1]
+        first = max(0, current[0] - AROUND)
+        last = min(len(steps), current[-1] + AROUND + 1)
         table = Table.grid(padding=(0, 1))
-        takes = self._remaining.predicted(now)
+        predicted_seconds = self._remaining.predicted(now)
         for step in steps[first:last]:
-            mark, style, seconds, why = self._row(step.id, takes[step.id], now)
-            told = Text.assemble(f"{seconds:>10}  ", (step.id, style))
-            if why:  # on lines of its own, so that it has room and no name is cut
-                told.append(f"\n{why}", "red" if style == "red" else "yellow")
-            table.add_row(mark, told)
+            mark, style, seconds, why = self._row(step.id, predicted_seconds[step.id], now)
+            label = Text.assemble(f"{seconds:>10}  ", (step.id, style))
+            if why:  # use separate lines, so that no name is truncated
+                label.append(f"\n{why}", "red" if style == "red" else "yellow")
+            table.add_row(mark, label)
         done = len(self._remaining.done & {s.id for s in steps})
-        foot = Table.grid(padding=(0, 1))
-        foot.add_row(
+        footer = Table.grid(padding=(0, 1))
+        footer.add_row(
             ProgressBar(total=len(steps), completed=done, width=30),
             f"{done}/{len(steps)} steps, about {duration(self._remaining.seconds(now))} left",
         )
         gates = [Text(self._gates, style="dim")] if self._gates else []
         activity = [Text(self._activity, style="dim")] if self._activity and not self._last else []
-        return Group(table, foot, *gates, *activity, Text(self._last, style="dim"))
+        return Group(table, footer, *gates, *activity, Text(self._last, style="dim"))
 
     def _row(self, step: str, predicted: float, now: float) -> tuple[RenderableType, str, str, str]:
-        """Return a step's mark, the style of its name, its time, and why it waits or has failed."""
+        """Return a step's status icon, name style, duration, and wait or failure reason."""
         match self._status.get(step):
             case "done":
-                took = self._took.get(step)  # none when an earlier process did it
+                took = self._took.get(step)  # None if an earlier process ran the step
                 return Text("✓", "green"), "dim", "" if took is None else duration(took), ""
             case "failed":
                 return Text("✗", "red"), "red", "", self._why.get(step, "")
@@ -329,7 +329,7 @@ def screen_for(output: str, plan: Plan, done: set[str]) -> JsonLines | PlainLine
         "lines": lambda: PlainLines(plan, done, sys.stdout),
     }
     if output == "table":
-        # A live view redraws itself, which a dumb terminal (CI, an editor's shell) cannot.
+        # A dumb terminal (CI, an editor's shell) cannot redraw the live view.
         redraws = sys.stdout.isatty() and not terminal.console().is_dumb_terminal
         output = "live" if redraws else "lines"
     return choices[output]()

@@ -1,6 +1,6 @@
-"""The `pawl` command: runs what was asked for, and turns errors into exit codes.
+"""The `pawl` entry point: runs the requested command and maps errors to exit codes.
 
-Exit codes are stable, and stand in `exit_codes`.
+The exit codes are stable and are defined in `exit_codes`.
 """
 
 from __future__ import annotations
@@ -28,19 +28,20 @@ if TYPE_CHECKING:
     from cyclopts import CycloptsError
 
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
-"""What a full or broken disk says of a stream, which has no name to tell."""
+"""Error numbers that indicate a full or failing disk. On a stream they carry no file name."""
 
 _STANDARD_ERROR = 2
 
 AGAIN = 5.0
-"""Seconds in which a command that is stopped closes what it has open."""
+"""Time that an interrupted command gets to clean up before the interrupt is raised again."""
 DEEPEST = 11_000
-"""Objects of the Kubernetes API may be nested 10,000 levels deep (`maxNestingDepth` in Go's
-encoding/json). With Python's own limit of 1,000, any tenant's object could end a command."""
+"""Kubernetes API objects can be nested 10,000 levels deep (`maxNestingDepth` in Go's
+encoding/json). With Python's default limit of 1,000, any tenant's object could crash a command."""
 
 _VERBOSE = re.compile("-v+")
 _HANGING = re.compile(r"\n(?! )")
-"""A line of what somebody else said, within an error: it never begins like one of pawl's own."""
+"""Matches unindented continuation lines in an error. They are indented before printing, so that
+external text cannot imitate a message from pawl."""
 
 
 def exit_code(error: BaseException) -> int:
@@ -48,7 +49,7 @@ def exit_code(error: BaseException) -> int:
     match error:
         case ConfigError():
             return exit_codes.ERROR
-        case Busy() | Fenced():  # of the latter, something was touched: it is no refusal
+        case Busy() | Fenced():  # a fenced run may have made changes, so it is not a refusal
             return exit_codes.BUSY
         case Refused():
             return exit_codes.REFUSED
@@ -65,14 +66,14 @@ def main(
 ) -> None:
     """Run the command with `argv` (default: the process's own arguments), and exit.
 
-    `answer` does what the words ask for, and returns the exit code (default: pawl's commands).
+    `answer` executes the arguments and returns the exit code. It defaults to pawl's commands.
     """
     _ready_output()
     if not faulthandler.is_enabled():
-        faulthandler.enable(_STANDARD_ERROR)  # a crash in a library's C code says where it was
+        faulthandler.enable(_STANDARD_ERROR)  # print a traceback if a C extension crashes
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGALRM):
         if signal.getsignal(number) is signal.SIG_DFL:  # under nohup SIGHUP is ignored
-            with suppress(ValueError):  # called in a thread, where no signal arrives
+            with suppress(ValueError):  # handlers can only be set in the main thread
                 signal.signal(number, _as_ctrl_c)
     sys.setrecursionlimit(max(DEEPEST, sys.getrecursionlimit()))
     with terminal.safe_output():
@@ -80,11 +81,11 @@ def main(
 
 
 def _as_ctrl_c(*_: object) -> None:
-    """Pass a signal on to whatever listens to Ctrl-C now.
+    """Forward a signal to the current SIGINT handler.
 
-    Nothing does where SIGINT is ignored, as in a shell's background jobs. Python drops what is
-    raised while it runs a callback of its own, at the end of an import, say: so it is raised again
-    until it is heard.
+    If SIGINT is ignored, as in a shell's background jobs, raise KeyboardInterrupt directly. Python
+    discards exceptions raised inside its own callbacks (for example, at the end of an import), so a
+    timer repeats the exception until it is handled.
     """
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.setitimer(signal.ITIMER_REAL, AGAIN)
@@ -118,7 +119,7 @@ def _run(words: list[str], answer: Callable[[list[str]], object]) -> None:
         words, verbosity = split_verbosity(words)
         with _logging(verbosity):
             result = answer(words)
-        sys.stdout.flush()  # here, where a full disk can still be told
+        sys.stdout.flush()  # flush now, so that a full disk can still be reported
     except PawlError as error:
         if str(error):
             print("pawl: " + _HANGING.sub("\n  ", str(error)), file=sys.stderr)
@@ -127,14 +128,17 @@ def _run(words: list[str], answer: Callable[[list[str]], object]) -> None:
         signal.setitimer(signal.ITIMER_REAL, 0)
         with suppress(OSError):  # the terminal may be gone
             print(
-                "pawl: stopped; to go on, give the same command again", file=sys.stderr, flush=True
+                "pawl: stopped; to continue, run the same command again",
+                file=sys.stderr,
+                flush=True,
             )
         sys.exit(exit_code(stopped))
-    except BrokenPipeError:  # whoever read it went away; 0 would say that nothing was found
+    except BrokenPipeError:  # the reader closed the pipe; exit code 0 would mean "no findings"
         _forget_output()
         sys.exit(exit_codes.NOBODY_READS)
     except SystemExit as ended:
-        if isinstance(ended.__context__, BrokenPipeError):  # rich ends with 1, which is "findings"
+        # rich exits with 1, which means "findings"
+        if isinstance(ended.__context__, BrokenPipeError):
             _forget_output()
             sys.exit(exit_codes.NOBODY_READS)
         raise
@@ -144,7 +148,8 @@ def _run(words: list[str], answer: Callable[[list[str]], object]) -> None:
             print(f"pawl: {place}: {error.strerror}", file=sys.stderr)
             _forget_output()
             sys.exit(exit_codes.ERROR)
-        # A bug: its traceback is wanted, but Python's own code for it, 1, would mean "findings".
+        # This is a bug. Print the traceback, but avoid Python's exit code 1, which means
+        # "findings".
         import traceback
 
         traceback.print_exc()
@@ -157,10 +162,10 @@ def _run(words: list[str], answer: Callable[[list[str]], object]) -> None:
 
 
 def _answer(words: list[str]) -> object:
-    """Run what `words` ask for and return the exit code.
+    """Run the command that the arguments select, and return its exit code.
 
-    What shells and pre-commit hooks ask for all the time is answered without cyclopts, whose import
-    takes more than half of such a start (`python -X importtime -m pawl …`).
+    Commands that shells and pre-commit hooks call frequently bypass cyclopts, whose import takes
+    more than half of their startup time (`python -X importtime -m pawl …`).
     """
     if not words or words in (["--help"], ["-h"]):
         import shutil
@@ -183,19 +188,19 @@ def _answer(words: list[str]) -> object:
 
 
 def _mistake(error: CycloptsError) -> str:
-    """Say what is wrong with the words that were typed, and where the right ones are."""
+    """Format a command-line parsing error, with a pointer to the command's help."""
     command = " ".join(("pawl", *(error.command_chain or ())))
-    said = str(error).strip()
-    if said.startswith("Unused Tokens"):
+    message = str(error).strip()
+    if message.startswith("Unused Tokens"):
         extra = " ".join(error.unused_tokens or ())
-        said = f"`{command}` does not know what `{extra}` means without an option before it"
-    return f"{said}\n`{command} --help` lists the options, with examples"
+        message = f"`{command}` got the unexpected argument `{extra}`; is an option name missing?"
+    return f"{message}\n`{command} --help` lists the options, with examples"
 
 
 def _ready_output() -> None:
-    """Make standard output accept any name, and survive being closed.
+    """Configure standard output so that it tolerates being closed and accepts any character.
 
-    A character that the terminal's encoding lacks is written as its escape.
+    Characters that the terminal's encoding lacks are written as backslash escapes.
     """
     if sys.stdout is None:
         sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: SIM115

@@ -1,4 +1,4 @@
-"""Options that many commands take, each with one name, one meaning and one help text."""
+"""Options shared by many commands, so that each has the same name and help text everywhere."""
 
 from __future__ import annotations
 
@@ -9,31 +9,35 @@ from cyclopts import Parameter
 
 from pawl.compat.cli.lint_files import WAIVERS
 
-CONFIG = "pawl.yaml; default $PAWL_CONFIG, else ./pawl.yaml."
+CONFIG = "The path of pawl.yaml. Defaults to $PAWL_CONFIG, then ./pawl.yaml."
 ConfigFile = Annotated[Path | None, Parameter(name=["--config", "-c"], help=CONFIG)]
 Kubeconfig = Annotated[
-    Path | None, Parameter(help="The API alone, with this kubeconfig and no pawl.yaml.")
+    Path | None, Parameter(help="Use only the Kubernetes API with this kubeconfig, not pawl.yaml.")
 ]
 Format = Literal["table", "json", "yaml"]
-OUTPUT = Parameter(name=["--output", "-o"], help="How to print it.")
-"""For the formats of one command: `Annotated[Literal[…], OUTPUT]`."""
+OUTPUT = Parameter(name=["--output", "-o"], help="The output format.")
+"""The `--output` option, for commands with their own formats: `Annotated[Literal[…], OUTPUT]`."""
 Output = Annotated[Format, OUTPUT]
 Live = Literal["table", "json"]
-"""Formats of what goes on: a live view, or one event a line."""
+"""Output formats for a run's progress: a live view, or one JSON event per line."""
 Corrections = Annotated[
     tuple[Path, ...],
-    Parameter(name="--corrections", help="Your own rows for the tables; repeatable.", negative=()),
+    Parameter(
+        name="--corrections", help="A file of release data overrides; repeatable.", negative=()
+    ),
 ]
 Waivers = Annotated[
     Path | None,
-    Parameter(help=f"Waivers (default: those of pawl.yaml, else {WAIVERS}; where it is there)."),
+    Parameter(
+        help=f"The waiver file. Defaults to the one in pawl.yaml, or {WAIVERS} if it exists."
+    ),
 ]
 SWITCH = Parameter(negative=())
-"""For a yes that is off by default: there is no `--no-…` of it."""
+"""Marks a boolean flag that is off by default and has no `--no-…` form."""
 
 
 def shown_default(value: object) -> str | None:
-    """Return a default as `--help` shows it; None if the option is simply absent."""
+    """Format an option's default value for `--help`, or return None to hide an empty default."""
     if value is None or value is False or value == "" or value == ():
         return None
     if value is True:

@@ -1,4 +1,4 @@
-"""A run on the terminal: its progress, what Ctrl-C means to it, and its exit code."""
+"""Terminal handling for a run: progress display, Ctrl-C and the exit code."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ EXIT = {
 }
 """Exit code of each outcome of a run."""
 AFTERWARDS = {"fail": exit_codes.FINDINGS, "error": exit_codes.INCOMPLETE}
-"""Exit code of a run that has landed, by the worst check of its packs afterwards."""
+"""Exit code of a completed run, by the worst verdict of its post-run verification checks."""
 
 
 def exit_code(result: Result) -> int:
@@ -41,13 +41,13 @@ def exit_code(result: Result) -> int:
 
 
 def abort_code(result: Result) -> int:
-    """Return the exit code of an abort: 0 when all was given back."""
+    """Return the exit code for `pawl abort`, which is 0 if all temporary changes were reverted."""
     code = exit_code(result)
     return exit_codes.DONE if code == EXIT["aborted"] else code
 
 
 class RunScreen(Progress):
-    """Shows each run in the format that was asked for; what is beside it goes to standard error."""
+    """Displays a run's progress in the requested format, and other messages on standard error."""
 
     def __init__(self, output: str) -> None:
         self._output = output
@@ -76,46 +76,48 @@ class RunScreen(Progress):
             Voice(sys.stderr).say(activity)
 
     def ends(self, result: Result | None) -> None:
-        """Clear the live view, and say how the run ended and which command goes on with it."""
+        """Clear the live view, and print the run's outcome and the command that continues it."""
         if self._view is not None:
             self._view.close()
         self._running = False
         if result is None:
             return
         if result.ended is None:
-            self.says(f"stopped at once; go on with: pawl run {result.run}")
+            self.says(f"stopped immediately; continue with: pawl run {result.run}")
             return
         outcome = result.ended.outcome
-        if isinstance(self._view, LiveView):  # which is gone; lines and events have told it
+        if isinstance(self._view, LiveView):  # the other formats have already printed the outcome
             Voice(sys.stdout).say(f"{outcome}: {result.ended.why}")
         if outcome not in ENDED:
-            self.says(f"go on with: {goes_on(result.run, outcome, aborted=result.aborted)}")
+            self.says(f"continue with: {goes_on(result.run, outcome, aborted=result.aborted)}")
 
     def says(self, line: str) -> None:
-        """Say a line on standard error; what a wait says again and again, once."""
+        """Print a message on standard error, unless it repeats the previous one."""
         if line != self._said:
             Voice(sys.stderr).say(line)
         self._said = line
 
 
 async def signals(stop: Stop, scope: anyio.CancelScope) -> None:
-    """Stop the run at the next safe point on the first signal, and at once on the second.
+    """Stop the run at the next safe point on the first signal, and immediately on the second.
 
-    A terminal that is gone (SIGHUP) asks for the same, but not under nohup.
+    SIGHUP from a closed terminal counts as a signal, except under nohup.
     """
-    before = {n: signal.getsignal(n) for n in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
-    if before[signal.SIGHUP] is signal.SIG_IGN:
-        del before[signal.SIGHUP]
+    previous_handlers = {
+        n: signal.getsignal(n) for n in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    }
+    if previous_handlers[signal.SIGHUP] is signal.SIG_IGN:
+        del previous_handlers[signal.SIGHUP]
     try:
-        with anyio.open_signal_receiver(*before) as received:
+        with anyio.open_signal_receiver(*previous_handlers) as received:
             async for number in received:
                 if stop.asked():
                     scope.cancel()
                     return
                 stop.ask(f"{signal.Signals(number).name} was received.")
                 Voice(sys.stderr).say(
-                    "stopping at the next safe point; once more stops at once (also safe)"
+                    "stopping at the next safe point; press Ctrl-C again to stop now (also safe)"
                 )
-    finally:  # asyncio leaves the default ones, by which SIGTERM would kill what follows
-        for each, handler in before.items():
-            signal.signal(each, handler)
+    finally:  # asyncio restores the default handlers, with which SIGTERM would kill the cleanup
+        for signum, handler in previous_handlers.items():
+            signal.signal(signum, handler)

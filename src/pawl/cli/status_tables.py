@@ -1,5 +1,7 @@
-"""The facts of one observation as tables, problems first. Decides nothing: the checks of a plan
-do that; here only what is plainly not as it should be is put on top."""
+"""Render the cluster state as tables, with obvious problems listed first.
+
+This module only displays the state. The plan's checks decide whether an upgrade is safe.
+"""
 
 from __future__ import annotations
 
@@ -28,36 +30,36 @@ def render(state: ClusterState, limits: LimitConfig, seconds: float) -> list[Ren
     )
     parts: list[RenderableType] = [title]
     if found := [*problems(state, limits)]:
-        table = _table("Problems", "what", "why")
-        for what, why in found:
-            table.add_row(Text(what, "red"), why)
+        table = _table("Problems", "object", "problem")
+        for subject, problem_text in found:
+            table.add_row(Text(subject, "red"), problem_text)
         parts.append(table)
     parts += [t for t in _layers(state) if t.row_count]
     return parts
 
 
 def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, str]]:
-    """Yield (what, why) for everything that needs attention: unread first, then unhealthy."""
-    for source, why in merge_unread(state.unread):
-        yield source, f"not read: {why}"
+    """Yield (object, description) for each problem: unreadable sources, then unhealthy objects."""
+    for source, problem_text in merge_unread(state.unread):
+        yield source, f"could not be read: {problem_text}"
     for m in state.members:
         label = f"etcd member {m.name or m.member_id}"
         if not m.healthy:
-            yield label, "gives no linearizable read: it is down, or without quorum"
+            yield label, "fails linearizable reads: it is down or has no quorum"
         if m.learner:
-            yield label, "is a learner, without a vote"
+            yield label, "is a non-voting learner"
         for alarm in m.alarms:
             yield label, f"alarm {alarm}"
     for a in state.api_servers:
-        bad = [c.name for c in a.checks if not c.ok]
+        failing = [c.name for c in a.checks if not c.ok]
         if not a.ready:
-            yield f"kube-apiserver {a.host}", f"not ready: {', '.join(bad) or 'no answer'}"
+            yield f"kube-apiserver {a.host}", f"not ready: {', '.join(failing) or 'no response'}"
     for b in state.balancer:
         if b.admin != "ready" or b.check != "up":
-            yield f"balancer member {b.name}", f"ordered {b.admin}, check {b.check}"
+            yield f"load balancer member {b.name}", f"admin state {b.admin}, check {b.check}"
     for c in state.controllers:
         if not c.healthy:
-            yield f"{c.component} {c.host}", "its unit is not active"
+            yield f"{c.component} {c.host}", "its systemd unit is not active"
     for component in sorted({c.component for c in state.controllers}):
         if not any(c.leader for c in state.controllers if c.component == component):
             yield component, "no instance holds its lease"
@@ -67,11 +69,11 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
         for condition in n.conditions:
             yield f"node {n.name}", f"condition {condition}"
         if n.unschedulable:
-            yield f"node {n.name}", f"cordoned by {n.cordoned_by or 'somebody (not pawl)'}"
+            yield f"node {n.name}", f"cordoned by {n.cordoned_by or 'someone other than pawl'}"
     for h in state.hosts:
-        for it in h.installed:
-            if it.state == "failed":
-                yield f"host {h.name}", f"{it.component} has failed"
+        for installed in h.installed:
+            if installed.state == "failed":
+                yield f"host {h.name}", f"{installed.component} has failed"
         if h.clock_offset is not None and abs(h.clock_offset) > limits.clock_offset:
             yield f"host {h.name}", f"clock is off by {h.clock_offset:+.1f} s"
         for disk, free in h.disk_free.items():
@@ -87,7 +89,7 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
                 yield (
                     f"host {h.name}",
                     f"certificate {certificate.where} ({certificate.subject}) "
-                    + (f"ends in {counted(round(days), 'day')}" if days > 0 else "has expired"),
+                    + (f"expires in {counted(round(days), 'day')}" if days > 0 else "has expired"),
                 )
     for w in state.workloads:
         if w.ready < w.desired:
@@ -95,8 +97,8 @@ def problems(state: ClusterState, limits: LimitConfig) -> Iterator[tuple[str, st
     for p in state.budgets:
         if p.allowed == 0 and p.expected:
             yield (
-                f"budget {p.namespace}/{p.name}",
-                f"allows no eviction now ({p.healthy} healthy, {p.desired_healthy} wanted)",
+                f"PDB {p.namespace}/{p.name}",
+                f"allows no disruptions ({p.healthy} healthy, {p.desired_healthy} required)",
             )
 
 
@@ -120,21 +122,21 @@ def _layers(state: ClusterState) -> Iterator[Table]:
     yield etcd
     api = _table("API servers", "host", "version", "emulates", "compatible from", "ready", "load")
     for a in state.api_servers:
-        good = sum(c.ok for c in a.checks)
+        passing = sum(c.ok for c in a.checks)
         api.add_row(
             a.host,
             a.version or "?",
             a.emulation_version or "-",
             a.min_compatibility_version or "-",
-            f"{'yes' if a.ready else 'NO'} {good}/{len(a.checks)}",
+            f"{'yes' if a.ready else 'NO'} {passing}/{len(a.checks)}",
             "-" if a.inflight is None else str(a.inflight),
         )
     yield api
-    balancer = _table("Load balancer", "member", "address", "ordered", "check", "sessions")
+    balancer = _table("Load balancer", "member", "address", "admin state", "check", "sessions")
     for b in state.balancer:
         balancer.add_row(b.name, b.address, b.admin, b.check, str(b.sessions))
     yield balancer
-    controllers = _table("Controllers", "component", "host", "version", "unit", "leads")
+    controllers = _table("Controllers", "component", "host", "version", "unit", "leader")
     for c in state.controllers:
         controllers.add_row(
             c.component,
@@ -148,14 +150,14 @@ def _layers(state: ClusterState) -> Iterator[Table]:
         "Nodes", "node", "kubelet", "kube-proxy", "runtime", "kernel", "ready", "pods", "taints"
     )
     for n in (*state.nodes, *state.left_alone):
-        closed = " cordoned" if n.unschedulable else ""
+        cordoned = " cordoned" if n.unschedulable else ""
         nodes.add_row(
             n.name,
             n.kubelet or "?",
             n.kube_proxy or (not n.apart and _daemon_set_proxy(state)) or "-",
             n.runtime,
             n.kernel,
-            f"{'yes' if n.ready else 'NO'}{closed}",
+            f"{'yes' if n.ready else 'NO'}{cordoned}",
             str(n.pods),
             " ".join(f"{t.key}:{t.effect}" for t in n.taints),
         )
@@ -165,7 +167,7 @@ def _layers(state: ClusterState) -> Iterator[Table]:
         expiry = min((c.not_after for c in h.certificates if c.expiry != "harmless"), default=None)
         offset = h.clock_offset
         hosts.add_row(
-            h.name if h.reachable else f"{h.name} (silent)",
+            h.name if h.reachable else f"{h.name} (unreachable)",
             " ".join(h.roles),
             _components(h),
             f"v{h.cgroup_version}" if h.cgroup_version else "?",
@@ -184,7 +186,8 @@ def _daemon_set_proxy(state: ClusterState) -> str:
 
 
 def _components(host: Host) -> str:
-    """Return the running components of a host, with "next" if a start would run another version."""
+    """List a host's running components, marking with "next" the version that a restart would
+    run."""
     return ", ".join(
         f"{i.component} {i.runs}" + (f" (next {i.chosen})" if i.version != i.chosen else "")
         for i in host.installed

@@ -1,4 +1,4 @@
-"""An answer as a table for people, or as JSON or YAML for programs."""
+"""Print command output as a table, JSON or YAML."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from pawl.app.output import terminal
 from pawl.model.text import line
 
 if TYPE_CHECKING:
-    from pawl.cli.options import Format  # which loads cyclopts
+    from pawl.cli.options import Format  # importing this at runtime would load cyclopts
 
 SENTENCE = 40
-"""Letters: a column that is wider holds sentences."""
+"""A table column wider than this many characters is treated as prose."""
 
 
 def emit(rows: Sequence[object], columns: Sequence[str], output: Format) -> None:
-    """Print `rows` (structs): all fields as JSON or YAML, `columns` of them as a table."""
+    """Print a list of structs: every field as JSON or YAML, or the given columns as a table."""
     plain: list[dict[str, Any]] = msgspec.to_builtins(list(rows))
     if output == "table":
         lines([[cell(row.get(column)) for column in columns] for row in plain], columns)
@@ -38,6 +38,7 @@ def document(value: object, output: Literal["json", "yaml"]) -> str:
 
 
 def cell(value: object) -> str:
+    """Format a value for a table cell."""
     match value:
         case None:
             return "unknown"
@@ -52,8 +53,11 @@ def cell(value: object) -> str:
 
 
 def lines(rows: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
-    """Print aligned columns. On a narrow terminal long cells continue on the next line; sentences
-    in the last column stand below their rows then, so that a command in them can be copied."""
+    """Print rows as aligned columns, wrapping long cells on a narrow terminal.
+
+    If the last column holds prose that does not fit, it is printed below its row, so that commands
+    in it can be copied.
+    """
     cells = [[line(value) for value in row] for row in rows]
     titles = [c.replace("_", " ").upper() for c in columns]
     widths = [max([len(t), *(len(r[i]) for r in cells)]) for i, t in enumerate(titles)]
@@ -62,8 +66,8 @@ def lines(rows: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
         from rich.table import Column, Table
 
         console = terminal.console()
-        room = console.width - sum(w + 2 for w in widths[:-1])
-        below = max(widths[-1:], default=0) > max(room, SENTENCE)
+        available_width = console.width - sum(w + 2 for w in widths[:-1])
+        below = max(widths[-1:], default=0) > max(available_width, SENTENCE)
         if not below:
             heads = [Column(c.replace("_", " "), overflow="fold") for c in columns]
             table = Table(*heads, box=None, header_style="bold", pad_edge=False)
@@ -72,8 +76,8 @@ def lines(rows: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
             console.print(table)
             return
     for row in [titles, *cells]:
-        whole = "  ".join(v.ljust(w) for v, w in zip(row, widths, strict=True))
+        text = "  ".join(v.ljust(w) for v, w in zip(row, widths, strict=True))
         if below:
-            whole = whole[: sum(w + 2 for w in widths[:-1])].rstrip()
-            whole += "" if row is titles else f"\n  {row[-1]}"
-        print(whole.rstrip())
+            text = text[: sum(w + 2 for w in widths[:-1])].rstrip()
+            text += "" if row is titles else f"\n  {row[-1]}"
+        print(text.rstrip())

@@ -1,4 +1,4 @@
-"""Who gives an order at this shell."""
+"""Identify the operator who runs a command, for the journal's audit trail."""
 
 from __future__ import annotations
 
@@ -9,16 +9,18 @@ from collections.abc import Mapping
 
 
 def user() -> str:
-    """Return the name of this shell's user, under sudo of the one who called that; "" where they
-    have none, as in many a container."""
+    """Return the current user's name, or the invoking user's name under sudo.
+
+    Returns an empty string if the user has no name, which is common in containers.
+    """
     try:
         return os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):  # the latter from Python 3.13 on
+    except (KeyError, OSError):  # OSError since Python 3.13
         return ""
 
 
 def who() -> str:
-    """Return who gives the order: the user, or their number, and the machine."""
+    """Return the operator's identity as user@hostname, using the UID if the user has no name."""
     return f"{user() or f'uid-{os.getuid()}'}@{socket.gethostname()}"
 
 

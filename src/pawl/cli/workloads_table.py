@@ -1,4 +1,4 @@
-"""The table of `pawl workloads`, for a person."""
+"""Render the human-readable output of `pawl workloads`."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ STYLES = {"x": "red", "!": "yellow", "-": "dim"}
 
 
 def show(facts: Workloads, made: MovePlan) -> None:
-    """Print what would block forever, the order of moves, the other findings and the graph."""
+    """Print the permanent blockers, the order of moves, other findings and the dependency graph."""
     console = terminal.console(soft_wrap=True)
     console.print(views.summary(facts, made) if made.workloads else "No workload was found.")
     for source, why in merge_unread(facts.unread):
-        console.print(f"not read: {source}: {why}", style="yellow")
+        console.print(f"could not read {source}: {why}", style="yellow")
     if not made.workloads:
         return
-    none = "nothing" if facts.complete else "nothing in what was read"
-    _section(console, "What blocks for ever", list(views.told(made.forever)) or [none])
-    print("\nWorkloads, in the order of moving")
+    empty = "none" if facts.complete else "none in the data that could be read"
+    _section(console, "Permanent blockers", list(views.told(made.forever)) or [empty])
+    print("\nWorkloads, in move order")
     sys.stdout.flush()
     lines(views.rows(made), views.COLUMNS)
     for cycle in views.cycles(made.workloads):
-        print(f"one tier, because they depend on one another: {', '.join(cycle)}")
+        print(f"in one tier because of a dependency cycle: {', '.join(cycle)}")
     if rest := list(views.told(o for o in made.obstacles if not o.forever)):
-        _section(console, "What else to know", rest)
+        _section(console, "Other findings", rest)
     if made.graph.edges:
-        _section(console, "Who depends on whom (strength, evidence)", list(views.edges(made)))
+        _section(console, "Dependencies (strength, evidence)", list(views.edges(made)))
 
 
 def _section(console: Console, title: str, said: list[str]) -> None:

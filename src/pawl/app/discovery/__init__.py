@@ -1,5 +1,6 @@
-"""From a kubeconfig and an SSH user to a pawl.yaml.
+"""Generate a pawl.yaml from a kubeconfig and an SSH user.
 
-`read` looks at the cluster; all else is pure judgement of what it saw: who owns the cluster, which
-hosts there are, how components run there, and what balancer is before the API servers.
+Only the `read` module contacts the cluster. The other modules are pure functions that derive from
+its results which tool manages the cluster, which hosts exist, how the components are installed, and
+which load balancer is in front of the API servers.
 """

@@ -1,4 +1,4 @@
-"""Where users connect to the API, and whether pawl can drive the balancer that stands there."""
+"""Detect the cluster's API endpoint and whether pawl can control its load balancer."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from pawl.model.settings.config import named
 from pawl.model.settings.load_balancer import LoadBalancerConfig
 
 AWS = re.compile(r"\.elb\.([a-z0-9-]+\.)?amazonaws\.com(\.cn)?$")
-"""How the names of AWS load balancers end: network ones with `elb` before the region."""
+"""Matches the DNS suffix of AWS load balancers. NLB names have `elb` before the region."""
 READYZ = (
-    "where it asks /readyz, `load_balancer: {kind: health}` and API servers with "
-    "--shutdown-delay-duration leave it before they stop"
+    "if its health check uses /readyz, set `load_balancer: {kind: health}` and run the API servers "
+    "with --shutdown-delay-duration, so that they stop receiving traffic before they shut down"
 )
 
 UNKNOWN_CHECK = (
@@ -30,16 +30,24 @@ UNKNOWN_CHECK = (
 )
 
 PROXY_NOTICES = 30.0
-"""Seconds until kubespray's HAProxy on a node believes that an API server is back: two checks, 15 s
-apart (v2.31, roles/kubernetes/node/templates/loadbalancer). Its nginx needs 10 s."""
+"""Time that kubespray's node-local HAProxy needs to detect that an API server has recovered: two
+checks, 15 s apart (v2.31, roles/kubernetes/node/templates/loadbalancer). The nginx variant needs 10
+s."""
 
 
 def endpoint_of(server: str, api: ApiSeen) -> str:
-    """Return where users connect: the kubeconfig's `server`, or kubeadm's controlPlaneEndpoint
-    where that server is one control plane's own address."""
-    own = {a for n in api.nodes for a in (n.address, n.name)}
-    common, port = host_and_port(api.common)
-    if host_and_port(server)[0] not in own or common in ("", *own, *LOOPBACK):
+    """Return the URL that clients use to reach the Kubernetes API.
+
+    This is the kubeconfig's `server`, unless that points at a single control plane node. In that
+    case it is kubeadm's controlPlaneEndpoint, if one is set.
+    """
+    node_addresses = {a for n in api.nodes for a in (n.address, n.name)}
+    shared_host, port = host_and_port(api.common)
+    if host_and_port(server)[0] not in node_addresses or shared_host in (
+        "",
+        *node_addresses,
+        *LOOPBACK,
+    ):
         return server
     return f"https://{api.common}" if port else f"https://{api.common}:6443"
 
@@ -47,63 +55,81 @@ def endpoint_of(server: str, api: ApiSeen) -> str:
 def balancer_of(
     survey: Survey, planes: Sequence[Machine], given: tuple[str, str] | None
 ) -> tuple[dict[str, Any], dict[str, Any], list[str]]:
-    """Return the section `api`; `load_balancer` with its host, where pawl can drive it; notes."""
-    name, asked = host_and_port(survey.endpoint)
+    """Derive the API endpoint and load balancer settings for pawl.yaml.
+
+    Args:
+        survey: The data collected from the cluster.
+        planes: The control plane hosts.
+        given: The load balancer's name and address, if the operator specified them.
+
+    Returns:
+        The `api` section, the `load_balancer` section (plus a `hosts` entry if pawl can control the
+            load balancer), and notes for the operator.
+    """
+    name, endpoint_port = host_and_port(survey.endpoint)
     port = next((host_and_port(s)[1] for s in survey.api.servers), 0) or 6443
     api: dict[str, Any] = {"endpoint": survey.endpoint}
     if port != 6443:
         api["port"] = port
-    answering = {name, *survey.endpoint_addresses}
+    endpoint_names = {name, *survey.endpoint_addresses}
     address = given[1] if given else next(iter(survey.endpoint_addresses), name)
     seen = survey.hosts.get(address)
     for plane in planes:
-        own = plane.seen.addresses if plane.seen else ()
-        itself = bool(own) and seen is not None and seen.addresses == own  # by a public address
-        if plane.address in answering or plane.name == name or itself:
+        host_addresses = plane.seen.addresses if plane.seen else ()
+        # reached by its public address
+        is_same_host = (
+            bool(host_addresses) and seen is not None and seen.addresses == host_addresses
+        )
+        if plane.address in endpoint_names or plane.name == name or is_same_host:
             if len(planes) == 1:
                 return api, {}, []
             if _proxied(survey, planes):
                 return api, {"load_balancer": {"kind": "local", "detection_time": PROXY_NOTICES}}, [
-                    "each node reaches the API by a proxy of its own; whoever else connects to "
-                    f"{plane.name} itself waits while that is worked on"
+                    "each node reaches the API through its own local proxy. Clients that connect "
+                    f"directly to {plane.name} will see downtime while it is upgraded"
                 ]  # fmt: skip
             return api, {}, [
-                f"no load balancer: the API's endpoint is {plane.name} itself, so its users wait "
-                "while that is worked on"
+                f"no load balancer: the API endpoint is {plane.name} itself, so clients will see "
+                "downtime while it is upgraded"
             ]  # fmt: skip
-        if plane.seen and (moving := answering & set(plane.seen.addresses)):
-            movers = {p.seen.mover for p in planes if p.seen}
-            moves = {"address": min(moving), "mover": movers.pop()} if len(movers) == 1 else {}
-            moves = moves if all(moves.values()) else {}
-            if (asked or 443) != port or _socket_and_backend(plane.seen, planes, port)[1]:
+        if plane.seen and (virtual_ips := endpoint_names & set(plane.seen.addresses)):
+            vip_managers = {p.seen.mover for p in planes if p.seen}
+            vip_settings = (
+                {"address": min(virtual_ips), "mover": vip_managers.pop()}
+                if len(vip_managers) == 1
+                else {}
+            )
+            vip_settings = vip_settings if all(vip_settings.values()) else {}
+            if (endpoint_port or 443) != port or _socket_and_backend(plane.seen, planes, port)[1]:
                 check, notes = _health_check(plane.seen, planes, port)
-                return api, {"load_balancer": {"kind": "health", **moves, **check}}, [
-                    f"users reach the API at {name}, which {plane.name} has now, through the load "
-                    "balancer on that control plane",
+                return api, {"load_balancer": {"kind": "health", **vip_settings, **check}}, [
+                    f"clients reach the API at the virtual IP {name}, currently on {plane.name}, "
+                    "through the load balancer on that control plane node",
                     *notes,
                 ]  # fmt: skip
-            if moves:
-                return api, {"load_balancer": {"kind": "address", **moves}}, [
-                    f"users reach the API at {name}, which {plane.name} has now: it moves to "
-                    "another control plane before an API server stops, and connections end then"
+            if vip_settings:
+                return api, {"load_balancer": {"kind": "address", **vip_settings}}, [
+                    f"clients reach the API at the virtual IP {name}, currently on {plane.name}. "
+                    "It moves to another control plane node before an API server stops, which "
+                    "closes open connections"
                 ]  # fmt: skip
             return api, {}, [
-                f"the API's endpoint {name} is an address that moves between control "
-                f"planes ({plane.name} has it now); {READYZ}"
+                f"the API endpoint {name} is a virtual IP that moves between control plane "
+                f"nodes (currently on {plane.name}); {READYZ}"
             ]  # fmt: skip
-    section, why = _haproxy(seen, planes, port) if seen else ({}, "")
-    if seen is None or why:
-        why = why or survey.silent.get(address, "nobody could look at it")
+    section, blocker = _haproxy(seen, planes, port) if seen else ({}, "")
+    if seen is None or blocker:
+        blocker = blocker or survey.silent.get(address, "the host could not be inspected")
         if AWS.search(name):
-            why = "name it as `aws-nlb` or `aws-elb` and pawl can: docs/aws.md"
-        again = ""
+            blocker = "configure it as `aws-nlb` or `aws-elb` to enable that; see docs/aws.md"
+        advice = ""
         if address in survey.silent and not AWS.search(name):
-            again = ". Is it an HAProxy? Let pawl log in there, then `pawl init --force`"
+            advice = ". If it is HAProxy, give pawl SSH access to it and run `pawl init --force`"
         if seen and seen.balancer_file:
-            again = ". Fix that and run `pawl init --force`, so that pawl can drain them"
+            advice = ". Fix that and run `pawl init --force`, so that pawl can drain them"
         check, notes = _health_check(seen, planes, port)
         return api, {"load_balancer": {"kind": "health", **check}}, [
-            f"pawl cannot drain API servers from the load balancer {address} ({why}){again}",
+            f"pawl cannot drain API servers from the load balancer {address} ({blocker}){advice}",
             *notes,
         ]  # fmt: skip
     name = given[0] if given else named(seen.name)
@@ -111,11 +137,11 @@ def balancer_of(
         name = f"{name}-lb"
     host = {"name": name, "address": address, "roles": ["load-balancer"]}
     notes = [
-        f"{seen.mover} may move {address} to another machine: API servers are drained in the "
-        f"HAProxy of {name} alone, which has it now"
+        f"{seen.mover} may move {address} to another host. pawl drains API servers only from the "
+        f"HAProxy on {name}, which currently holds the address"
     ]  # fmt: skip
-    more = {"hosts": [host], "load_balancer": {"host": name, **section}}
-    return api, more, notes if seen.mover else []
+    sections = {"hosts": [host], "load_balancer": {"host": name, **section}}
+    return api, sections, notes if seen.mover else []
 
 
 def _health_check(
@@ -144,43 +170,51 @@ def _health_check(
 
 
 def _proxied(survey: Survey, planes: Sequence[Machine]) -> bool:
-    """Return whether nodes that are no control planes ask the API at themselves."""
-    own = {p.address for p in planes}
-    asked = [host_and_port(h.asks)[0] for a, h in survey.hosts.items() if a not in own and h.asks]
-    return bool(asked) and all(name in LOOPBACK for name in asked)
+    """Return whether all nodes outside the control plane reach the API through localhost."""
+    control_plane_addresses = {p.address for p in planes}
+    api_hosts = [
+        host_and_port(h.asks)[0]
+        for a, h in survey.hosts.items()
+        if a not in control_plane_addresses and h.asks
+    ]
+    return bool(api_hosts) and all(name in LOOPBACK for name in api_hosts)
 
 
 def _haproxy(seen: HostSeen, planes: Sequence[Machine], port: int) -> tuple[dict[str, str], str]:
-    """Return the section `load_balancer` as far as it differs from the defaults, and "" or why pawl
-    cannot drive it."""
+    """Return the non-default `load_balancer` settings for a host's HAProxy, and a blocker.
+
+    The blocker explains why pawl cannot control this HAProxy. It is empty if pawl can.
+    """
     if not seen.balancer_file:
-        return {}, "no HAProxy runs there as a unit"
+        return {}, "HAProxy does not run as a systemd unit on that host"
     socket, backend = _socket_and_backend(seen, planes, port)
     if not socket:
         return {}, f"{seen.balancer_file} has no `stats socket PATH level admin`"
     if not backend:
-        return {}, f"no backend in {seen.balancer_file} has a control plane with port {port}"
+        return {}, f"no backend in {seen.balancer_file} lists a control plane node on port {port}"
     if not seen.socat:
-        return {}, "`socat` is not installed there"
+        return {}, "`socat` is not installed on that host"
     found = {"backend": backend, "socket": socket, "config": seen.balancer_file}
     defaults = msgspec.to_builtins(LoadBalancerConfig(host=""))
     return {key: value for key, value in found.items() if value != defaults[key]}, ""
 
 
 def _socket_and_backend(seen: HostSeen, planes: Sequence[Machine], port: int) -> tuple[str, str]:
-    """Return a host's socket for orders to its HAProxy, and the backend that holds the API servers;
-    each is "" where there is none."""
-    socket, backend, inside = "", "", ""
+    """Return the path of HAProxy's admin socket and the name of its API server backend.
+
+    Either value is empty if the host's HAProxy configuration does not define it.
+    """
+    socket, backend, section = "", "", ""
     names = {name for plane in planes for name in (plane.address, plane.name)}
     for line in seen.balancer.splitlines():
         match line.split():
             case ["stats", "socket", path, *_] if "level admin" in line and path.startswith("/"):
                 socket = socket or path
             case ["backend" | "listen", name, *_]:
-                inside = name
+                section = name
             case ["server", _, address, *_]:
-                name, asked = host_and_port(address)
-                mine = name in names or name.partition(".")[0] in names
-                if mine and asked in (0, port):  # by other ports the same machines serve others
-                    backend = backend or inside
+                name, server_port = host_and_port(address)
+                is_control_plane = name in names or name.partition(".")[0] in names
+                if is_control_plane and server_port in (0, port):  # other ports are other services
+                    backend = backend or section
     return socket, backend

@@ -1,4 +1,4 @@
-"""All that was seen, as a pawl.yaml."""
+"""Build a draft pawl.yaml from the data that discovery collected."""
 
 from __future__ import annotations
 
@@ -20,8 +20,11 @@ from pawl.model.text import line
 
 
 class Draft(msgspec.Struct, frozen=True, kw_only=True):
-    """A pawl.yaml as data, and what a person should know of it. `etcd_host` and `etcd_files` tell
-    where the client certificate is: CA, certificate, key."""
+    """A generated pawl.yaml, with notes for the operator.
+
+    `etcd_files` holds the paths of the etcd CA certificate, client certificate and client key on
+    `etcd_host`.
+    """
 
     config: dict[str, Any]
     notes: tuple[str, ...]
@@ -30,68 +33,77 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def draft(survey: Survey, balancer: tuple[str, str] | None = None) -> Draft:
-    """Return a pawl.yaml for the cluster, without the sections `ssh` and `backup`.
+    """Return a pawl.yaml for the cluster, without the `ssh` and `backup` sections.
 
-    `balancer` is a name and an address that a person gave. Raises `Refused` with everything that
-    stands in the way.
+    Args:
+        survey: The data collected from the cluster.
+        balancer: The load balancer's name and address, if the operator specified them.
+
+    Raises:
+        Refused: pawl cannot upgrade this cluster. The error lists every reason.
     """
-    hosts, unclear, others = with_one_etcd(machines(survey))
-    planes = [m for m in hosts if "control-plane" in m.roles]
-    servers = [(m, p) for m in planes if (p := m.runs("kube-apiserver"))]
+    hosts, etcd_errors, etcd_notes = with_one_etcd(machines(survey))
+    control_planes = [m for m in hosts if "control-plane" in m.roles]
+    servers = [(m, p) for m in control_planes if (p := m.runs("kube-apiserver"))]
     if not servers:
-        nobody = (
-            "no host runs kube-apiserver as a static pod or a unit: others run this control plane"
+        reason = (
+            "no host runs kube-apiserver as a static pod or a systemd unit, so the control plane "
+            "is managed externally"
         )
-        raise Refused([nobody, *HELPS])
+        raise Refused([reason, *HELPS])
     layout, reasons = layout_of(hosts)
-    reasons = [*unclear, *reasons]
-    strange = [m for m in hosts if m.stranger]
+    reasons = [*etcd_errors, *reasons]
+    mismatched = [m for m in hosts if m.stranger]
     reasons += [
         f"node {m.name} reports the address of {m.stranger}, which is {' and '.join(m.roles)}. If "
-        f"that is its machine, start its kubelet with --hostname-override={m.name}, or list the "
+        f"that is the same host, start its kubelet with --hostname-override={m.name}, or list the "
         "hosts yourself (--hosts)"
-        for m in strange
+        for m in mismatched
         if m.roles != ("worker",)
     ]
     host, server = servers[0]
     files = tuple(server.flag(f"--etcd-{part}file") for part in ("ca", "cert", "key"))
     if not all(files):
         reasons.append(
-            f"the API server on {host.name} asks etcd without a client certificate; pawl speaks "
-            "only TLS to etcd"
+            f"the API server on {host.name} connects to etcd without a client certificate, but "
+            "pawl requires TLS for etcd"
         )
     members = [p for m in hosts if "etcd" in m.roles and (p := m.runs("etcd"))]
     directories = {p.settings.data_dir if p.settings else p.flag("--data-dir") for p in members}
-    data = directories.pop() if len(directories) == 1 else ""
+    data_dir = directories.pop() if len(directories) == 1 else ""
     if reasons:
         raise Refused([*reasons, *HELPS])
-    api, more, notes = balancer_of(survey, planes, balancer)
-    notes += others
+    api, sections, notes = balancer_of(survey, control_planes, balancer)
+    notes += etcd_notes
     port = host_and_port(server.flag("--etcd-servers").split(",")[0])[1] or 2379
     etcd = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
-    by_rpm = [m.seen.rpm for m in hosts if m.seen and m.runs("kubelet")]  # control planes first
-    if len(set(by_rpm)) > 1:
-        notes.append("some hosts have Debian and others RPM packages: pawl upgrades one kind")
-    if strange:
-        told = some([f"{m.name} is {m.stranger}" for m in strange])
-        notes.append(f"nodes are taken to be the machines at the address that they report: {told}")
-    silent = [m.name for m in hosts if m.seen is None]
-    if silent:
-        notes.append(f"could not be looked at, and count as workers: {', '.join(silent)}")
+    uses_rpm = [m.seen.rpm for m in hosts if m.seen and m.runs("kubelet")]  # control planes first
+    if len(set(uses_rpm)) > 1:
+        notes.append(
+            "some hosts use Debian packages and others RPM; pawl supports one format per cluster"
+        )
+    if mismatched:
+        pairs = some([f"{m.name} is {m.stranger}" for m in mismatched])
+        notes.append(f"these nodes were matched to hosts by their reported address only: {pairs}")
+    unreachable = [m.name for m in hosts if m.seen is None]
+    if unreachable:
+        notes.append(
+            f"could not be inspected and are assumed to be workers: {', '.join(unreachable)}"
+        )
     if sum("worker" in m.roles for m in hosts) > 1:
-        notes.append("all workers are one pool; give some another `pool` to upgrade them apart")
+        notes.append("all workers are in one pool; set `pool` on some to upgrade them separately")
     return Draft(
         config={
             "cluster": named(survey.cluster),
             "hosts": [{"name": m.name, "address": m.address, "roles": list(m.roles)} for m in hosts]
-            + more.pop("hosts", []),
+            + sections.pop("hosts", []),
             "etcd": etcd
             | ({"client_port": port} if port != 2379 else {})
-            | ({"data_dir": data} if data not in ("", "/var/lib/etcd") else {}),
+            | ({"data_dir": data_dir} if data_dir not in ("", "/var/lib/etcd") else {}),
             "api": api,
-            **more,
+            **sections,
             **({"layout": layout} if layout else {}),
-            **({"artifacts": {"package_format": "rpm"}} if any(by_rpm[:1]) else {}),
+            **({"artifacts": {"package_format": "rpm"}} if any(uses_rpm[:1]) else {}),
         },
         notes=tuple(map(line, notes)),
         etcd_host=host.address,

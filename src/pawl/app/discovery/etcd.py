@@ -1,7 +1,7 @@
-"""Which etcd on a host has the cluster's objects, where another one beside it has events alone.
+"""Identify the cluster's main etcd on hosts that also run a separate etcd for events.
 
-kubespray sets up such a second one with `etcd_events_cluster_enabled`: `etcd-events.service`, of
-the same program.
+With `etcd_events_cluster_enabled`, kubespray installs a second instance, `etcd-events.service`,
+which uses the same binary.
 """
 
 from __future__ import annotations
@@ -18,41 +18,45 @@ URLS = "--listen-client-urls"
 
 
 def with_one_etcd(hosts: Sequence[Machine]) -> tuple[list[Machine], list[str], list[str]]:
-    """Return the hosts, each with no other etcd than the one that API servers ask by
-    `--etcd-servers`; why that is unclear; and what a person should know of the others."""
-    asked = {
+    """Drop every etcd instance that the API servers' `--etcd-servers` flag does not refer to.
+
+    Returns:
+        The hosts with at most one etcd instance each, an error for each host whose main instance is
+            ambiguous, and notes about the dropped instances.
+    """
+    api_etcd_ports = {
         port
         for m in hosts
         if (server := m.runs("kube-apiserver"))
         for port in _ports(server, "--etcd-servers")
     }
-    found: list[Machine] = []
+    filtered: list[Machine] = []
     reasons: list[str] = []
-    others: dict[str, list[str]] = {}
+    hosts_by_unit: dict[str, list[str]] = {}
     for machine in hosts:
         seen = machine.seen
-        several = [p for p in seen.programs if p.component == "etcd"] if seen else []
-        if seen and "etcd" in machine.roles and len(several) > 1:
-            mine = [p for p in several if _ports(p, URLS) & asked]
-            if len(mine) != 1:
-                units = " and ".join(p.unit for p in several)
+        instances = [p for p in seen.programs if p.component == "etcd"] if seen else []
+        if seen and "etcd" in machine.roles and len(instances) > 1:
+            matching = [p for p in instances if _ports(p, URLS) & api_etcd_ports]
+            if len(matching) != 1:
+                units = " and ".join(p.unit for p in instances)
                 reasons.append(
-                    f"{machine.name} runs {units}, and their {URLS} do not tell which one the API "
-                    "servers ask by --etcd-servers"
+                    f"{machine.name} runs {units}, and their {URLS} do not identify which instance "
+                    "the API servers use in --etcd-servers"
                 )
-            rest = [p for p in several if p is not (mine or several)[0]]
-            for program in rest:
-                others.setdefault(program.unit, []).append(machine.name)
-            programs = tuple(p for p in seen.programs if p not in rest)
+            secondary = [p for p in instances if p is not (matching or instances)[0]]
+            for program in secondary:
+                hosts_by_unit.setdefault(program.unit, []).append(machine.name)
+            programs = tuple(p for p in seen.programs if p not in secondary)
             machine = replace(machine, seen=replace(seen, programs=programs))
-        found.append(machine)
+        filtered.append(machine)
     notes = [
-        f"{unit} on {', '.join(names)} is another etcd, which pawl leaves alone. If it starts the "
-        "same file, its next start runs the new release: restart it after an upgrade, one host at "
-        "a time"
-        for unit, names in others.items()
+        f"{unit} on {', '.join(names)} is a separate etcd instance, which pawl does not manage. If "
+        "it uses the same binary, it will run the new release the next time it starts. Restart it "
+        "after an upgrade, one host at a time"
+        for unit, names in hosts_by_unit.items()
     ]
-    return found, reasons, notes
+    return filtered, reasons, notes
 
 
 def _ports(program: ProgramSeen, flag: str) -> set[int]:

@@ -1,7 +1,8 @@
-"""Which hosts a cluster has, and what each is for.
+"""Determine a cluster's hosts and their roles.
 
-What a host says of itself tells how things run there, never what the host is: that say the API, and
-the flags of API servers that it announces. So no worker can pass for a control plane.
+Roles come only from the Kubernetes API and from the flags of the API servers that it advertises.
+Data that a host reports about itself only describes how its components are installed. A worker
+therefore cannot impersonate a control plane node.
 """
 
 from __future__ import annotations
@@ -18,8 +19,11 @@ ORDER: tuple[Role, ...] = ("control-plane", "etcd", "worker")
 
 
 class Machine(msgspec.Struct, frozen=True, kw_only=True):
-    """A host of the cluster: its name in pawl.yaml, its roles, and what runs there. `stranger`:
-    what it calls itself, where only a kubelet's word says that it is the node of this name."""
+    """A discovered host: its name in pawl.yaml, its roles and its components.
+
+    `stranger` is the host's own hostname if that does not match the node name, so that only the
+    address reported by a kubelet links the node to this host.
+    """
 
     name: str
     address: str
@@ -28,58 +32,68 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     stranger: str = ""
 
     def runs(self, component: str) -> ProgramSeen | None:
-        """Return the component as it runs there; None where it does not, or nobody could look."""
+        """Return a component's details, or None if it is absent or the host was not inspected."""
         return self.seen.of(component) if self.seen else None
 
 
 def machines(survey: Survey) -> list[Machine]:
-    """Return all hosts, control planes first: these at the address that their API server announces,
-    which certificates and etcd have too; a node may tell another one of its machine. Raises
-    `Unreachable` for a control plane or an etcd member that could not be looked at."""
-    announced, asked = _announced(survey), _asked(survey)
+    """Return all hosts of the cluster, control plane hosts first.
+
+    A control plane host gets the address that its API server advertises. Certificates and etcd use
+    that address too, whereas the Node object may report another address of the same host.
+
+    Raises:
+        Unreachable: A control plane host or an etcd host could not be inspected.
+    """
+    advertised, etcd_addresses = _announced(survey), _asked(survey)
     found: list[Machine] = []
-    elsewhere = {a: survey.hosts.get(a) for a in others(survey)}
+    non_node_hosts = {a: survey.hosts.get(a) for a in others(survey)}
     for node in survey.api.nodes:
-        aliases = {a for a, seen in elsewhere.items() if seen and node.address in seen.addresses}
-        called = {node.address, node.name, *aliases}
-        plane = node.control_plane or bool(called & announced)
-        roles = _roles(plane, bool(called & asked)) or ("worker",)
+        aliases = {
+            a for a, seen in non_node_hosts.items() if seen and node.address in seen.addresses
+        }
+        node_names = {node.address, node.name, *aliases}
+        is_control_plane = node.control_plane or bool(node_names & advertised)
+        roles = _roles(is_control_plane, bool(node_names & etcd_addresses)) or ("worker",)
         seen = survey.hosts.get(node.address)
-        address = min(aliases & announced, default=node.address)
-        other = seen.name if seen and not (node.control_plane or _is(seen, node.name)) else ""
+        address = min(aliases & advertised, default=node.address)
+        hostname = seen.name if seen and not (node.control_plane or _is(seen, node.name)) else ""
         found.append(
-            Machine(name=node.name, address=address, roles=roles, seen=seen, stranger=other)
+            Machine(name=node.name, address=address, roles=roles, seen=seen, stranger=hostname)
         )
-        elsewhere = {a: seen for a, seen in elsewhere.items() if a not in aliases}
+        non_node_hosts = {a: seen for a, seen in non_node_hosts.items() if a not in aliases}
     names = {m.name for m in found}
-    for address, seen in elsewhere.items():
+    for address, seen in non_node_hosts.items():
         name = seen.name if seen and CLUSTER_NAME.fullmatch(seen.name) else address
         name = address if name in names else name
         names.add(name)
-        roles = _roles(address in announced, address in asked)
+        roles = _roles(address in advertised, address in etcd_addresses)
         found.append(Machine(name=name, address=address, roles=roles, seen=seen))
     for machine in found:
         if machine.seen is None and machine.roles != ("worker",):
-            others_own = (
-                ". If another team runs etcd and lets nobody in, upgrade with kubeadm: pawl "
-                "watch-upgrade -- kubeadm upgrade apply VERSION reports what users notice"
+            external_etcd_hint = (
+                ". If another team manages etcd and you have no SSH access, upgrade with kubeadm. "
+                "`pawl watch-upgrade -- kubeadm upgrade apply VERSION` reports the user impact"
             )
             raise Unreachable(
-                f"{machine.name} ({' and '.join(machine.roles)}) could not be looked at: "
-                f"{survey.silent.get(machine.address, 'nobody asked')}"
-                f"{others_own if machine.roles == ('etcd',) else ''}"
+                f"{machine.name} ({' and '.join(machine.roles)}) could not be inspected: "
+                f"{survey.silent.get(machine.address, 'no connection was attempted')}"
+                f"{external_etcd_hint if machine.roles == ('etcd',) else ''}"
             )
     return sorted(found, key=lambda m: ORDER.index(m.roles[0]))
 
 
 def others(survey: Survey) -> tuple[str, ...]:
-    """Return the addresses of API servers and etcd members by which no node is known."""
+    """Return the API server and etcd member addresses that do not match any Node."""
     known = {a for n in survey.api.nodes for a in (n.address, n.name)}
     return tuple(sorted((_announced(survey) | _asked(survey)) - known))
 
 
 def _is(seen: HostSeen, node: str) -> bool:
-    """Return whether a host, or its kubelet, calls itself as the node; clouds add a domain."""
+    """Return whether the hostname or the kubelet's override matches a node name.
+
+    Either name may have a domain suffix, which cloud providers often add.
+    """
     kubelet = seen.of("kubelet")
     names = (seen.name, kubelet.flag("--hostname-override") if kubelet else "")
     return any(
@@ -89,17 +103,17 @@ def _is(seen: HostSeen, node: str) -> bool:
 
 
 def _roles(plane: bool, member: bool) -> tuple[Role, ...]:
-    held: dict[Role, bool] = {"control-plane": plane, "etcd": member}
-    return tuple(role for role, has in held.items() if has)
+    assigned: dict[Role, bool] = {"control-plane": plane, "etcd": member}
+    return tuple(role for role, has in assigned.items() if has)
 
 
 def _announced(survey: Survey) -> set[str]:
-    """Return the addresses that API servers announce."""
+    """Return the addresses that the API servers advertise."""
     return {host_and_port(server)[0] for server in survey.api.servers} - {""}
 
 
 def _asked(survey: Survey) -> set[str]:
-    """Return the names and addresses at which control planes ask etcd."""
+    """Return the etcd hostnames and addresses in the API servers' `--etcd-servers` flags."""
     announced = _announced(survey)
     planes = announced | {n.address for n in survey.api.nodes if n.control_plane}
     found: set[str] = set()

@@ -1,4 +1,4 @@
-"""How components run on the hosts, as the section `layout`, or why that cannot say it."""
+"""Derive the `layout` section of pawl.yaml from how components are installed on the hosts."""
 
 from __future__ import annotations
 
@@ -15,94 +15,104 @@ from pawl.model.facts.survey import ProgramSeen
 from pawl.model.settings.layout import KUBEADM_FLAGS, STATIC_PODS, LayoutConfig
 
 KUBESPRAY_ARGS = "KUBELET_ARGS"
-"""Of the variables with a kubelet's flags, the one that holds all but the address and the log level
-(kubespray v2.31, roles/kubernetes/node/templates/kubelet.env.v1beta1.j2)."""
+"""The environment variable in which kubespray stores all kubelet flags except the address and log
+level (kubespray v2.31, roles/kubernetes/node/templates/kubelet.env.v1beta1.j2)."""
 
 
 def layout_of(hosts: Sequence[Machine]) -> tuple[dict[str, Any], list[str]]:
-    """Return the section `layout` as far as it differs from the defaults, and what it cannot
-    say."""
-    seen = [
+    """Return the non-default `layout` settings and an error for each unsupported installation."""
+    components = [
         (m, p)
         for m in hosts
         if m.seen
         for p in m.seen.programs
         if p.component in components_of(m.roles)
     ]
-    pods = [(m, p) for m, p in seen if not p.unit and m.roles != ("worker",)]
-    hidden = [
-        f"{component} on {m.name} runs neither as a unit nor as a static pod of its own name"
+    pods = [(m, p) for m, p in components if not p.unit and m.roles != ("worker",)]
+    missing = [
+        f"{component} on {m.name} runs neither as a systemd unit nor as a static pod of that name"
         for m in hosts
         for role, component in (("control-plane", "kube-apiserver"), ("etcd", "etcd"))
         if role in m.roles and m.seen and not m.runs(component)
     ]
     if not pods:
-        layout, reasons = _units(seen)
-        return layout, [*hidden, *reasons]
+        layout, reasons = _units(components)
+        return layout, [*missing, *reasons]
     manifests = sorted({m.seen.manifests for m, _ in pods if m.seen})
-    programs, reasons = _programs(seen)
+    programs, reasons = _programs(components)
     if len(manifests) > 1:
-        reasons.append(f"static pods lie in different directories: {', '.join(manifests)}")
+        reasons.append(f"the hosts use different static pod directories: {', '.join(manifests)}")
     default = LayoutConfig().manifests
-    other: dict[str, Any] = {"manifests": manifests[0]} if manifests[0] != default else {}
+    overrides: dict[str, Any] = {"manifests": manifests[0]} if manifests[0] != default else {}
     if programs:
-        other["programs"] = programs
-    return {"kind": "kubeadm", **other}, [*hidden, *reasons]
+        overrides["programs"] = programs
+    return {"kind": "kubeadm", **overrides}, [*missing, *reasons]
 
 
 def _programs(
     seen: Sequence[tuple[Machine, ProgramSeen]],
 ) -> tuple[dict[str, dict[str, str]], list[str]]:
-    """Return what runs otherwise than kubeadm has it, as `layout.programs`, and what that cannot
-    say."""
+    """Return `layout.programs` entries for the components that differ from a kubeadm install.
+
+    The second value lists the installations that `layout.programs` cannot describe.
+    """
     found: dict[str, dict[str, str]] = {}
     reasons: list[str] = []
     for component in (*STATIC_PODS, "kubelet"):
-        ways: dict[str, tuple[str, dict[str, str]]] = {}
+        variants: dict[str, tuple[str, dict[str, str]]] = {}
         for machine, program in seen:
             if program.component != component:
                 continue
             try:
-                loose = machine.seen is not None and machine.seen.loose
-                way = _plain(program) if _is_other(program, loose) else {}
+                unpackaged = machine.seen is not None and machine.seen.loose
+                entry = _plain(program) if _is_other(program, unpackaged) else {}
             except ValueError as error:
                 where = f"{component} on {machine.name} (unit {program.unit})"
                 reasons.append(f"{where}: {error}")
                 continue
-            ways.setdefault(repr(way), (machine.name, way))
-        programs = {(way.get("file"), way.get("unit")) for _, way in ways.values()}
-        if component == "etcd" and len(ways) > 1 and len(programs) == 1:
+            variants.setdefault(repr(entry), (machine.name, entry))
+        programs = {(entry.get("file"), entry.get("unit")) for _, entry in variants.values()}
+        if component == "etcd" and len(variants) > 1 and len(programs) == 1:
             # Only the sources of their settings differ. pawl reads those for each member.
-            _, way = next(iter(ways.values()))
-            found[component] = {key: way[key] for key in ("file", "unit") if key in way}
-        elif len(ways) > 1:
-            told = ", ".join(
-                f"{way.get('file', 'as kubeadm has it')} on {name}" for name, way in ways.values()
+            _, entry = next(iter(variants.values()))
+            found[component] = {key: entry[key] for key in ("file", "unit") if key in entry}
+        elif len(variants) > 1:
+            summary = ", ".join(
+                f"{entry.get('file', 'the kubeadm default')} on {name}"
+                for name, entry in variants.values()
             )
-            reasons.append(f"{component} runs in different ways: {told}; pawl knows one for all")
-        elif ways and (way := next(iter(ways.values()))[1]):
-            found[component] = way
+            reasons.append(
+                f"{component} is installed differently across hosts: {summary}; pawl requires the "
+                "same layout on all of them"
+            )
+        elif variants and (entry := next(iter(variants.values()))[1]):
+            found[component] = entry
     return found, reasons
 
 
 def _is_other(program: ProgramSeen, loose: bool) -> bool:
-    """Return whether it is no static pod, nor a kubelet that a package has put there. `loose`: no
-    package has its file."""
-    place = program.start[:1] in ((), ("/usr/bin/kubelet",))
-    packaged = program.component == "kubelet" and place and not loose
+    """Return whether a component is neither a static pod nor a kubelet from an OS package.
+
+    `loose` is true if no OS package owns the kubelet binary.
+    """
+    has_default_path = program.start[:1] in ((), ("/usr/bin/kubelet",))
+    packaged = program.component == "kubelet" and has_default_path and not loose
     return bool(program.unit) and not packaged
 
 
 def _plain(program: ProgramSeen) -> dict[str, str]:
-    """Return a unit that starts a plain file, as an entry of `layout.programs`. Raises ValueError
-    with what pawl would need."""
+    """Return the `layout.programs` entry for a systemd unit that starts a standalone binary.
+
+    Raises:
+        ValueError: pawl does not support the unit. The message explains why.
+    """
     name, start = program.component, program.start
     if not start or posixpath.basename(start[0]) != name:
-        raise ValueError(f"it starts {start[0] if start else 'nothing'}, and not a program {name}")
+        raise ValueError(f"it starts {start[0] if start else 'nothing'} instead of a {name} binary")
     if program.read_only:
         raise ValueError(
-            f"{start[0]} is part of a read-only image or system extension, and of no package: pawl "
-            "cannot replace it"
+            f"{start[0]} is part of a read-only image or system extension and does not belong to "
+            "a package, so pawl cannot replace it"
         )
     variables = [word.strip("${}") for word in start[1:]]
     unit = {} if program.unit == f"{name}.service" else {"unit": program.unit}
@@ -118,7 +128,10 @@ def _plain(program: ProgramSeen) -> dict[str, str]:
     elif KUBESPRAY_ARGS in variables:
         variable = KUBESPRAY_ARGS
     else:
-        raise ValueError(f"which of {', '.join(variables) or 'no variables'} holds its flags?")
+        raise ValueError(
+            "cannot determine which environment variable holds its flags "
+            f"(found: {', '.join(variables) or 'none'})"
+        )
     return {"file": start[0], "flags": program.files[0], "variable": variable, **unit}
 
 
@@ -139,14 +152,14 @@ def _editable_etcd_settings(program: ProgramSeen) -> dict[str, str]:
 
 
 def _in_one_file(program: ProgramSeen) -> str:
-    """Say how a unit is started, and what has to be changed for pawl to find its flags."""
+    """Return instructions for moving a systemd unit's flags into a single environment file."""
     start, file = program.start, f"/etc/{program.component}.env"
     return (
-        f"it is started as `{' '.join(start)}` with {len(program.files)} environment files; pawl "
-        f"reads flags from one such file. Write all of them into {file} there, as one line "
-        f"`FLAGS=--a=b --c=d`; then `systemctl edit {program.unit}`, with the lines `[Service]`, "
-        f"`EnvironmentFile={file}`, `ExecStart=` and `ExecStart={start[0]} $FLAGS`. It goes on "
-        "running meanwhile"
+        f"it is started as `{' '.join(start)}` with {len(program.files)} environment files, but "
+        f"pawl reads flags from exactly one. Write all flags to {file} on that host as one line, "
+        f"`FLAGS=--a=b --c=d`. Then run `systemctl edit {program.unit}` and add the lines "
+        f"`[Service]`, `EnvironmentFile={file}`, `ExecStart=` and `ExecStart={start[0]} $FLAGS`. "
+        "This does not restart the service"
     )
 
 
@@ -162,21 +175,25 @@ def _units(seen: Sequence[tuple[Machine, ProgramSeen]]) -> tuple[dict[str, str],
         for key, value in parts.items():
             if found.setdefault(key, value) != value:
                 reasons.append(
-                    f"{program.component} on {machine.name}: by it layout.{key} would be {value}, "
-                    f"by others {found[key]}; pawl knows one for all"
+                    f"{program.component} on {machine.name} needs layout.{key} to be {value}, but "
+                    f"other units need {found[key]}; pawl requires the same layout for all of them"
                 )
     defaults = msgspec.to_builtins(LayoutConfig())
     return {key: value for key, value in found.items() if value != defaults[key]}, reasons
 
 
 def _unit(program: ProgramSeen) -> Iterator[tuple[str, str]]:
-    """Yield the settings that a unit stands for. Raises ValueError with what pawl would need."""
+    """Yield the `layout` settings that describe a systemd unit, as (key, value) pairs.
+
+    Raises:
+        ValueError: pawl does not support the unit. The message explains why.
+    """
     name, start = program.component, program.start
     ending = f"/{name}/current/{name}"
     if not start or not start[0].endswith(ending):
         raise ValueError(
-            f"it starts {start[0] if start else 'nothing that systemd tells'}; pawl changes the "
-            f"version by a link, so it must start DIRECTORY{ending}"
+            f"it starts {start[0] if start else 'an unknown command'}, but pawl switches versions "
+            f"with a symlink, so it must start DIRECTORY{ending}"
         )
     variables = [word.strip("${}") for word in start[1:] if word.startswith("$")]
     if len(start) != 2 or len(variables) != 1 or len(program.files) != 1:
@@ -184,11 +201,11 @@ def _unit(program: ProgramSeen) -> Iterator[tuple[str, str]]:
     yield "root", start[0].removesuffix(ending)
     yield "flags_variable", variables[0]
     if name not in program.unit:
-        raise ValueError(f"its unit should be named after it, such as {name}.service")
+        raise ValueError(f"the unit's name must contain the component, such as {name}.service")
     yield "unit", program.unit.replace(name, "{component}")
     if name == "etcd":
         yield "etcd_flags", program.files[0]
     elif name in program.files[0]:
         yield "flags", program.files[0].replace(name, "{component}")
     else:
-        raise ValueError(f"its flags are in {program.files[0]}, which should be named after it")
+        raise ValueError(f"the path of its flags file, {program.files[0]}, must contain {name}")

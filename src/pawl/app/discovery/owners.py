@@ -1,4 +1,4 @@
-"""Clusters that another tool made and upgrades: what tells them, and what to use there."""
+"""Detect clusters that another tool manages, and suggest how to upgrade them with that tool."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from pawl.model.facts.survey import NodeSeen
 
 OWNERS: tuple[tuple[str, str, str], ...] = (
-    # what is found in a kubelet's version, the operating system or a node's marks; owner; its way
+    # (marker in the kubelet version, OS image, or node labels and annotations; tool; how to
+    # upgrade)
     ("+k3s", "k3s", "its system-upgrade-controller, or the install script of the new version"),
     ("+rke2", "RKE2", "its system-upgrade-controller, or the install script of the new version"),
     ("+k0s", "k0s", "`k0sctl apply`, or its autopilot"),
@@ -28,23 +29,23 @@ OWNERS: tuple[tuple[str, str, str], ...] = (
 )  # fmt: skip
 
 HELPS = (
-    "pawl helps all the same. `pawl scan --to MINOR --kubeconfig FILE`: objects and clients that "
-    "the new minor breaks",
+    "pawl can still help. `pawl scan --to MINOR --kubeconfig FILE` lists objects and clients that "
+    "the new minor version breaks",
     "`pawl watch-upgrade --kubeconfig FILE -- COMMAND` runs the other tool's upgrade and reports "
-    "what users noticed of it",
-    "`pawl inventory --to MINOR --kubeconfig FILE`: add-ons and charts that do not go along",
-    "`pawl lint --kube-version MINOR DIRECTORY`: manifests and charts that it does not take",
-    "`pawl changelog MINOR MINOR`: release notes that ask for an action",
+    "the user impact",
+    "`pawl inventory --to MINOR --kubeconfig FILE` lists incompatible add-ons and charts",
+    "`pawl lint --kube-version MINOR DIRECTORY` lists incompatible manifests and charts",
+    "`pawl changelog MINOR MINOR` lists release notes that require action",
 )
-"""What pawl does by a kubeconfig alone, or without a cluster."""
+"""Suggestions for pawl commands that need only a kubeconfig, or no cluster at all."""
 
 
 def owner_of(nodes: Sequence[NodeSeen]) -> tuple[str, str] | None:
-    """Return the tool that owns a cluster and how that upgrades it; None where nobody does."""
-    for sign, owner, way in OWNERS:
+    """Return the name and upgrade method of the tool that manages the cluster, or None."""
+    for marker, owner, upgrade_method in OWNERS:
         for node in nodes:
-            if sign in node.kubelet or sign in node.os_image:
-                return owner, way
-            if "/" in sign and any(mark.startswith(sign) for mark in node.marks):
-                return owner, way
+            if marker in node.kubelet or marker in node.os_image:
+                return owner, upgrade_method
+            if "/" in marker and any(mark.startswith(marker) for mark in node.marks):
+                return owner, upgrade_method
     return None

@@ -1,4 +1,4 @@
-"""Look at a cluster that no pawl.yaml describes yet. Everything is read, and nothing changed."""
+"""Inspect a cluster that does not have a pawl.yaml yet. All operations are read-only."""
 
 from __future__ import annotations
 
@@ -39,8 +39,11 @@ HOSTS_AT_ONCE = 64
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
-    """A draft of pawl.yaml, and the texts of etcd's CA, client certificate and key. `forward`: etcd
-    or the API takes no connection from this machine, so both are reached by SSH."""
+    """A draft pawl.yaml and the PEM contents of the etcd CA, client certificate and client key.
+
+    `forward` is true if etcd or the Kubernetes API is not directly reachable from the workstation,
+    in which case both are tunneled over SSH.
+    """
 
     draft: Draft
     credentials: tuple[str, str, str]
@@ -50,10 +53,17 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
 async def discover(
     kubeconfig: Path, ssh: SshConfig, cluster: str = "", balancer: tuple[str, str] | None = None
 ) -> Found:
-    """Return what pawl.yaml must say of the cluster of a kubeconfig.
+    """Inspect the cluster that a kubeconfig points to and return a draft pawl.yaml for it.
 
-    `balancer` is a name and an address. Raises `Refused` for a cluster that pawl cannot upgrade,
-    `ConfigError` for host keys that are not known.
+    Args:
+        kubeconfig: The kubeconfig file, whose current context is used.
+        ssh: The settings for logging in to the hosts.
+        cluster: The name for the cluster. Defaults to its name in the kubeconfig.
+        balancer: The load balancer's name and address, if the operator specified them.
+
+    Raises:
+        Refused: pawl cannot upgrade this cluster.
+        ConfigError: An SSH host key is unknown, or the API endpoint does not resolve.
     """
     context = current(kubeconfig)
     as_many_files_as_allowed()
@@ -72,35 +82,39 @@ async def _discover(
     balancer: tuple[str, str] | None,
 ) -> Found:
     forward = not await _takes_connections(*host_and_port(context.cluster.server))
-    reached = partial(Forwarded, connections) if forward else directly
-    client = KubeClient(context.path, "", API_SECONDS, way=reached)
+    transport = partial(Forwarded, connections) if forward else directly
+    client = KubeClient(context.path, "", API_SECONDS, way=transport)
     try:
         api = await ask_api(client)
     finally:
         await client.aclose()
-    if owned := owner_of(api.nodes):
-        owner, way = owned
-        raise Refused([f"{owner} made this cluster, and upgrades it: {way}", *HELPS])
+    if manager := owner_of(api.nodes):
+        owner, upgrade_method = manager
+        raise Refused(
+            [f"this cluster is managed by {owner}. Upgrade it with {upgrade_method}", *HELPS]
+        )
     endpoint = endpoint_of(context.cluster.server, api)
-    common = host_and_port(endpoint)[0]
-    if not (resolved := await _resolved(common)):
-        why = f"users reach the API at {common} (kubeadm-config), and that does not resolve here"
-        how = f"add `ADDRESS {common}` to /etc/hosts, as control planes have it"
-        raise ConfigError("pawl init", [f"{why}: {how}"])
-    seen = Survey(
+    endpoint_host = host_and_port(endpoint)[0]
+    if not (resolved := await _resolved(endpoint_host)):
+        problem = f"the API endpoint {endpoint_host} (kubeadm-config) does not resolve here"
+        fix = f"add `ADDRESS {endpoint_host}` to /etc/hosts, as on the control plane nodes"
+        raise ConfigError("pawl init", [f"{problem}: {fix}"])
+    survey = Survey(
         cluster=cluster or context.cluster_name,
         endpoint=endpoint,
         endpoint_addresses=resolved,
         api=api,
     )
     names = {n.address: n.name for n in api.nodes}
-    at = balancer[1] if balancer else next(iter(seen.endpoint_addresses), common)
-    seen = await _look(connections, ssh, seen, names, names, beside=at)
-    for _ in range(2):  # API servers that are no nodes, then the etcd members that these name
-        seen = await _look(connections, ssh, seen, others(seen), names)
-    if not any(at in h.addresses for h in seen.hosts.values()):
-        seen = await _look(connections, ssh, seen, (at,), names, optional=True)
-    found = draft(seen, balancer)
+    balancer_address = (
+        balancer[1] if balancer else next(iter(survey.endpoint_addresses), endpoint_host)
+    )
+    survey = await _look(connections, ssh, survey, names, names, beside=balancer_address)
+    for _ in range(2):  # first API servers that are not Nodes, then their etcd members
+        survey = await _look(connections, ssh, survey, others(survey), names)
+    if not any(balancer_address in h.addresses for h in survey.hosts.values()):
+        survey = await _look(connections, ssh, survey, (balancer_address,), names, optional=True)
+    found = draft(survey, balancer)
     ca, certificate, key = [
         await _file(connections, found.etcd_host, path) for path in found.etcd_files
     ]
@@ -114,14 +128,14 @@ async def _takes_connections(address: str, port: int) -> bool:
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
             _, writer = await asyncio.open_connection(address, port or 443)
-    except OSError:  # TimeoutError is one
+    except OSError:  # includes TimeoutError
         return False
     writer.close()
     return True
 
 
 class _Anywhere(Inventory):
-    """Hosts that have no name yet: each is called by its address."""
+    """An inventory for hosts that have no name yet. It uses each host's address as its name."""
 
     async def find(self, name: str) -> HostConfig:
         return HostConfig(name=name, address=name, roles=())
@@ -137,46 +151,60 @@ async def _look(
     optional: bool = False,
     beside: str = "",
 ) -> Survey:
-    """Return the survey with these hosts too. Raises ConfigError with all that show an unknown
-    key, unless they are `optional`; that of `beside` is told with theirs, and never alone."""
-    turn = asyncio.Semaphore(HOSTS_AT_ONCE)
-    wanted = [a for a in addresses if a not in seen.hosts and a not in seen.silent]
+    """Inspect hosts over SSH and return the survey with their results added.
 
-    async def one(address: str) -> HostSeen | Unreachable:
-        async with turn:
+    Args:
+        connections: The SSH connection pool.
+        ssh: The SSH settings, used in error messages.
+        seen: The survey so far. Hosts that it already covers are skipped.
+        addresses: The hosts to inspect.
+        names: Node names by address, used in error messages.
+        optional: Record hosts with an untrusted key as unreachable instead of failing.
+        beside: An extra host whose untrusted key is reported only along with those of other hosts.
+
+    Raises:
+        ConfigError: At least one SSH host key is untrusted. The error lists all of them.
+    """
+    semaphore = asyncio.Semaphore(HOSTS_AT_ONCE)
+    pending = [a for a in addresses if a not in seen.hosts and a not in seen.silent]
+
+    async def inspect_host(address: str) -> HostSeen | Unreachable:
+        async with semaphore:
             try:
                 return await look_at(connections, address, HOST_SECONDS)
             except Unreachable as error:
                 return error
 
-    answers = dict(zip(wanted, await asyncio.gather(*map(one, wanted)), strict=True))
-    strange = {e.address: e for e in answers.values() if isinstance(e, NotTrusted)}
-    if strange and not optional:
-        if beside not in ("", *answers) and isinstance(it := await one(beside), NotTrusted):
-            strange[beside] = it
-        raise ConfigError(ssh.known_hosts, _unknown(ssh, list(strange.values()), names))
-    hosts = {a: h for a, h in answers.items() if isinstance(h, HostSeen)}
-    silent = {a: str(e) for a, e in answers.items() if isinstance(e, Unreachable)}
-    return msgspec.structs.replace(seen, hosts=seen.hosts | hosts, silent=seen.silent | silent)
+    results = dict(zip(pending, await asyncio.gather(*map(inspect_host, pending)), strict=True))
+    untrusted = {e.address: e for e in results.values() if isinstance(e, NotTrusted)}
+    if untrusted and not optional:
+        if beside not in ("", *results) and isinstance(
+            extra := await inspect_host(beside), NotTrusted
+        ):
+            untrusted[beside] = extra
+        raise ConfigError(ssh.known_hosts, _unknown(ssh, list(untrusted.values()), names))
+    hosts = {a: h for a, h in results.items() if isinstance(h, HostSeen)}
+    unreachable = {a: str(e) for a, e in results.items() if isinstance(e, Unreachable)}
+    return msgspec.structs.replace(seen, hosts=seen.hosts | hosts, silent=seen.silent | unreachable)
 
 
 def _unknown(ssh: SshConfig, strange: list[NotTrusted], names: dict[str, str]) -> list[str]:
-    """Say which keys are not known, and how they become known without trusting the network."""
-    told = [
-        f"has {'ANOTHER' if e.other else 'no'} key of {names.get(e.address, e.name)} "
-        f"({e.address}), which shows {e.shown}" + ("; was it rebuilt?" if e.other else "")
+    """Return an error per untrusted SSH host key, and instructions to verify keys out of band."""
+    errors = [
+        f"has {'a DIFFERENT' if e.other else 'no'} key for {names.get(e.address, e.name)} "
+        f"({e.address}), which presents {e.shown}" + ("; was it rebuilt?" if e.other else "")
         for e in strange
     ]
     addresses = [e.address for e in strange]
-    words = ["ssh", "-o", f"UserKnownHostsFile={ssh.known_hosts}"]
-    words += ["-p", str(ssh.port)] if ssh.port != 22 else []
+    argv = ["ssh", "-o", f"UserKnownHostsFile={ssh.known_hosts}"]
+    argv += ["-p", str(ssh.port)] if ssh.port != 22 else []
     if ssh.jump and host_and_port(ssh.jump)[0] not in addresses:
-        words += ["-J", ssh.jump]
-    login = f"{shlex.join(words)} {shlex.quote(ssh.user)}@$host true"
+        argv += ["-J", ssh.jump]
+    login = f"{shlex.join(argv)} {shlex.quote(ssh.user)}@$host true"
     return [
-        *told,
-        "compare each with what the machine itself says, at its console or in the cloud's log of "
-        "its first boot (`ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub`); then log in once, "
+        *errors,
+        "compare each fingerprint with the one on the host's console or in the cloud's log of its "
+        "first boot (`ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub`). Then log in once "
         f"and answer yes: `for host in {shlex.join(addresses)}; do {login}; done`",
     ]
 
@@ -190,10 +218,10 @@ async def _resolved(name: str) -> tuple[str, ...]:
 
 
 async def _file(connections: Connections, host: str, path: str) -> str:
-    ran = await connections.run(host, ["cat", "--", path], timeout=HOST_SECONDS)
-    if ran.code or "-----BEGIN" not in ran.out:
+    result = await connections.run(host, ["cat", "--", path], timeout=HOST_SECONDS)
+    if result.code or "-----BEGIN" not in result.out:
         raise Unreachable(
-            f"{path} on {host}, by which etcd knows its clients, cannot be read: "
-            f"{ran.said or 'it is not PEM'}"
+            f"cannot read the etcd client credentials in {path} on {host}: "
+            f"{result.said or 'it is not PEM'}"
         )
-    return ran.out
+    return result.out

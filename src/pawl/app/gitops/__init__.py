@@ -1,6 +1,6 @@
-"""Upgrades by pull request: commands for any CI, without a server, a webhook or a forge's API.
+"""Upgrade clusters through pull requests, in any CI system, without a server or webhook.
 
-An environment is a folder with a pawl.yaml and one file of versions. `proposal` tells what a merge
-will do, `merged` runs it, `promotion` offers the same versions to the next environment, or the old
-ones to this one.
+No Git hosting API is needed either. An environment is a directory with a pawl.yaml and a versions
+file. `proposing` previews the effect of a merge, `landing` applies the merged versions, and
+`promotion` commits them for the next environment or reverts to the previous ones.
 """

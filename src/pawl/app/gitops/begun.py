@@ -1,4 +1,4 @@
-"""What the journal of an environment says of the merges that were run there."""
+"""Query an environment's journal for the runs that earlier merges started."""
 
 from __future__ import annotations
 
@@ -12,53 +12,55 @@ from pawl.rules.run_view import ENDED
 
 
 def unfinished(journal: Journal) -> str:
-    """Return the newest run if it is not over; "" otherwise."""
+    """Return the ID of the latest run if it is unfinished, or an empty string otherwise."""
     newest = next(iter(journal.runs()), "")
     return newest if newest and view_of(journal, newest).outcome not in ENDED else ""
 
 
 def goes_back(journal: Journal, run: str) -> bool:
-    """Return whether the run takes an earlier one back."""
+    """Return whether a run is a rollback of an earlier run."""
     return journal.plan(view_of(journal, run).plan, past=True).goes_back
 
 
 def in_the_way(journal: Journal, wanted: Bundle) -> tuple[str, ...]:
-    """Return why these versions cannot run now: another run is not over, and leads elsewhere."""
+    """Return an error if an unfinished run targets versions other than the desired ones."""
     run = unfinished(journal)
     if not run or goes_back(journal, run):
         return ()
     plan = journal.plan(view_of(journal, run).plan)
-    towards = plan.releases
-    if towards == bundle.exact(wanted) or plan.target.requested == wanted:
+    run_target = plan.releases
+    if run_target == bundle.exact(wanted) or plan.target.requested == wanted:
         return ()
     return (
-        f"run {run} to {bundle.told(towards)} is not over, and {bundle.told(wanted)} is wanted: "
-        f"let that run end, take it back (pawl rollback {run}), or end it where it stands "
-        f"(pawl abort {run})",
+        f"run {run} to {bundle.told(run_target)} is unfinished, but the versions file specifies "
+        f"{bundle.told(wanted)}. Let that run finish, roll it back (pawl rollback {run}), or abort "
+        f"it (pawl abort {run})",
     )
 
 
 def reason(merge: Commit) -> str:
-    """Return why a plan is approved that was merged."""
+    """Return the reason to record in the journal when a merge commit approves a plan."""
     return f"merge {merge.id}"
 
 
 def given_up(journal: Journal, merge: Commit) -> str:
-    """Return who has ended the run of this merge, or taken it back, as a sentence; "" where nobody
-    has. Such a merge is no approval any more: the next job, which another merge or a schedule may
-    have started, must not order again what a person has stopped."""
+    """Describe how the run for a merge was aborted or rolled back; return "" if it was not.
+
+    Such a merge no longer counts as an approval. Otherwise the next CI job, triggered by another
+    merge or a schedule, would restart an upgrade that an operator stopped.
+    """
     approved = {
         e.digest
         for e in journal.events(APPROVALS)
         if isinstance(e, Approved) and e.why == reason(merge)
     }
-    after = ""
+    next_run = ""
     for run in journal.runs() if approved else ():
         view = view_of(journal, run)
         if view.plan in approved:
-            if after and goes_back(journal, after):
-                return f"run {after} has taken it back"
+            if next_run and goes_back(journal, next_run):
+                return f"run {next_run} rolled back this upgrade"
             aborted = view.outcome == "aborted"
-            return f"{view.aborted_by} has ended its run {run}: {view.aborted}" if aborted else ""
-        after = run
+            return f"{view.aborted_by} aborted run {run}: {view.aborted}" if aborted else ""
+        next_run = run
     return ""

@@ -1,9 +1,9 @@
-"""Run what was merged. The merge is the approval.
+"""Upgrade a cluster to the versions merged in Git. The merge counts as the approval.
 
-A runner may be killed at any time, and the job started again: the same commit goes on where the
-cluster stands, and one that has landed does nothing. What was not merged to the protected branch is
-never run, nor a commit that a newer one has replaced, nor a merge whose run a person has given up,
-or whose versions a person has left for newer ones.
+The CI job can be killed and restarted at any time. It resumes from the cluster's current state, and
+does nothing if the commit is already applied. pawl refuses a commit that is not on the protected
+branch or has been superseded. It also refuses a merge if an operator has aborted or rolled back its
+run, or has upgraded the cluster to newer versions outside of Git.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from pawl.ports.repository import Commit, Repository
 from pawl.terraform.policy import elsewhere
 
 NAMED = 3
-"""Files that differ from what is merged and are named."""
+"""Maximum number of files with uncommitted changes to list in an error message."""
 
 
 async def land(
@@ -42,80 +42,91 @@ async def land(
     orders: Orders = no_orders,
     probe: bool = True,
 ) -> Result | None:
-    """Bring the cluster to the versions that were merged, and return how the run ended; None where
-    it runs them already. `folder` holds all that describes the environment. `again`: also where a
-    person has given up the run of this merge, or gone further. Raises `Refused` with every
-    reason.
+    """Upgrade the cluster to the merged versions.
 
     The CI job supplies the protected `branch` and the `actor` who is recorded as the approver. A
     commit controls its own pawl.yaml and its author field, so neither can be trusted for that.
+
+    `folder` is the environment's directory. With `again`, the merge is applied even if an operator
+    has aborted or rolled back its run, or has upgraded past its versions.
+
+    Returns:
+        The result of the run, or None if the cluster already runs the merged versions.
+
+    Raises:
+        Refused: The merge cannot be applied. The error lists every reason.
     """
     config, journal = cluster.config.gitops, cluster.journal
     merged(repository, folder, branch)
     file = Path(config.versions)
     merge = next(iter(repository.changes(file)), repository.head())
-    wanted = bundle.read(repository.text(file) or "", str(file))
-    if held := begun.in_the_way(journal, wanted):
-        raise Refused(held)
+    desired = bundle.read(repository.text(file) or "", str(file))
+    if conflicts := begun.in_the_way(journal, desired):
+        raise Refused(conflicts)
     unfinished = begun.unfinished(journal)
     if infrastructure is not None:
-        merged(repository, infrastructure.directory, branch)  # it may lie elsewhere
-        await infrastructure.prepare()  # also where a run goes on: this may be another checkout
+        merged(repository, infrastructure.directory, branch)  # it may be outside `folder`
+        await infrastructure.prepare()  # also when resuming, since the checkout may be new
         for module in infrastructure.modules():
             merged(repository, module, branch)
-        cluster.lock.acquire()  # or Locked: a run's own plans of Terraform would go stale
+        cluster.lock.acquire()  # applying during a run would make its Terraform plans stale
         try:
             await apply_beside(infrastructure, cluster.config.hosts, goes_on=bool(unfinished))
         finally:
             cluster.lock.release()
     if unfinished:
-        back = begun.goes_back(journal, unfinished)
+        is_rollback = begun.goes_back(journal, unfinished)
         result = await run(
             cluster, unfinished, progress=progress, orders=orders, wait=False, probe=probe
         )
-        if not (back and result.done):
+        if not (is_rollback and result.done):
             return result
-    made = await planned(cluster, wanted)
-    if len(made.steps) <= 1:
+    plan = await planned(cluster, desired)
+    if len(plan.steps) <= 1:
         return None
-    if not again and (why := begun.given_up(journal, merge)):
+    if not again and (cancellation := begun.given_up(journal, merge)):
         raise Refused(
             [
-                f"{why} (merge {merge.id[:12]}). Revert that merge, or order it once more: "
+                f"{cancellation} (merge {merge.id[:12]}). Revert that merge, or apply it again: "
                 "pawl gitops apply ENVIRONMENT --again"
             ]
         )
-    if not again and (reasons := gone_further(repository, file, wanted, made)):
+    if not again and (reasons := gone_further(repository, file, desired, plan)):
         raise Refused(reasons)
-    names = dict.fromkeys(s.approval for s in made.steps if s.approval)
-    approve(cluster, made, "plan", *names, by=actor, why=begun.reason(merge))
-    return await run(cluster, made, progress=progress, orders=orders, wait=False, probe=probe)
+    names = dict.fromkeys(s.approval for s in plan.steps if s.approval)
+    approve(cluster, plan, "plan", *names, by=actor, why=begun.reason(merge))
+    return await run(cluster, plan, progress=progress, orders=orders, wait=False, probe=probe)
 
 
 def merged(repository: Repository, folder: Path, branch: str) -> Commit:
-    """Return the commit that is checked out. Raises `Refused` unless it is what the protected
-    branch says of this environment."""
+    """Return the checked-out commit after verifying that it matches the protected branch.
+
+    Raises:
+        Refused: `folder` has uncommitted changes, the commit is not on `branch`, or a newer commit
+            on `branch` changes `folder`.
+    """
     commit = repository.head()
     reasons = []
-    if differ := repository.uncommitted(folder):
-        names = ", ".join(differ[:NAMED]) + (" …" if differ[NAMED:] else "")
+    if modified := repository.uncommitted(folder):
+        names = ", ".join(modified[:NAMED]) + (" …" if modified[NAMED:] else "")
         reasons.append(
-            f"{folder} differs from commit {commit.id[:12]} in {names}: only what is merged runs. "
-            "What belongs to no environment, such as snapshots and keys, is for .gitignore"
+            f"{folder} differs from commit {commit.id[:12]} in {names}, and pawl applies only "
+            "merged changes. Add unrelated files, such as snapshots and keys, to .gitignore"
         )
-    there = repository.on(branch)
-    if there is None:
+    is_on_branch = repository.on(branch)
+    if is_on_branch is None:
         reasons.append(
-            f"the branch {branch} is not known here, so nobody can tell whether commit "
-            f"{commit.id[:12]} was merged: fetch it, or pass the right one with --branch"
+            f"the branch {branch} is not in this checkout, so pawl cannot verify that commit "
+            f"{commit.id[:12]} was merged. Fetch the branch, or pass the right one with --branch"
         )
-    elif not there:
+    elif not is_on_branch:
         reasons.append(
             f"commit {commit.id[:12]} is not on the protected branch {branch}: merge it first"
         )
     elif newer := repository.newer(branch, folder):
         reasons.append(
-            f"commit {newer.id[:12]} ({newer.subject}) is newer and changes {folder} too: run that"
+            f"commit {newer.id[:12]} ({newer.subject}) is newer and also changes {folder}. Apply "
+            "that commit instead"
         )
     if reasons:
         raise Refused(reasons)
@@ -130,14 +141,14 @@ async def apply_beside(
     Before a run resumes (`goes_on`), a forbidden plan is skipped instead, because the run may have
     left a machine partly replaced.
     """
-    declared = await infrastructure.plan()
-    harm = machines_touched(declared)
-    if other := elsewhere(declared, hosts):
-        raise Refused([f"Terraform would work on another cluster: {o}" for o in other])
-    if harm and not goes_on:
-        raise Refused([f"Terraform's plan is not allowed: {h}" for h in harm])
-    if not harm and (
-        declared.changes or any(not o.nothing for o in declared.output_changes.values())
+    terraform_plan = await infrastructure.plan()
+    violations = machines_touched(terraform_plan)
+    if mismatches := elsewhere(terraform_plan, hosts):
+        raise Refused([f"Terraform would work on another cluster: {o}" for o in mismatches])
+    if violations and not goes_on:
+        raise Refused([f"Terraform's plan is not allowed: {h}" for h in violations])
+    if not violations and (
+        terraform_plan.changes or any(not o.nothing for o in terraform_plan.output_changes.values())
     ):
         await infrastructure.apply()
     else:

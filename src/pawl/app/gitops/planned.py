@@ -1,4 +1,4 @@
-"""The plan to the versions of an environment's file."""
+"""Plan the upgrade to the versions in an environment's versions file."""
 
 from __future__ import annotations
 
@@ -14,10 +14,15 @@ from pawl.ports.repository import Repository
 
 
 async def planned(cluster: Cluster, versions: Bundle) -> Plan:
-    """Return the plan that brings the cluster to these versions. `gitops.replaces` says whose
-    machines are made anew, but etcd goes down a minor on those that it has. Raises `Refused`.
+    """Return a plan that brings the cluster to the given versions.
 
-    Nobody is asked to approve it: a pull request is none yet, and a merge approves by itself."""
+    The parts listed in `gitops.replaces` get new machines, except that a minor downgrade of etcd
+    always happens in place. The plan is not submitted for approval, because only a merge approves
+    it.
+
+    Raises:
+        Refused: No safe plan exists.
+    """
     strategies: dict[Part, Strategy] = dict.fromkeys(cluster.config.gitops.replaces, "replace")
     if "etcd" in strategies and "etcd" in exact(versions):
         state = await cluster.observer.observe()
@@ -37,16 +42,20 @@ async def planned(cluster: Cluster, versions: Bundle) -> Plan:
 
 
 def gone_further(repository: Repository, file: Path, wanted: Bundle, made: Plan) -> tuple[str, ...]:
-    """Return what runs in a newer release than is merged, a sentence each, and was never merged: a
-    person has upgraded it. The next job, which any merge or a schedule starts, must not take that
-    back; a merge that goes back from what was merged before does."""
-    runs, wanted = made.source.releases, exact(wanted)
-    ahead = [p for p in wanted if p in runs and Version.parse(runs[p]) > Version.parse(wanted[p])]
-    known = list(committed(repository, file)) if ahead else []
+    """Return an error for each product that was upgraded past the merged version outside of Git.
+
+    Any merge or schedule can trigger a CI job, and that job must not undo a manual upgrade.
+    Downgrading from a version that was merged earlier is allowed.
+    """
+    running, wanted = made.source.releases, exact(wanted)
+    ahead = [
+        p for p in wanted if p in running and Version.parse(running[p]) > Version.parse(wanted[p])
+    ]
+    history = list(committed(repository, file)) if ahead else []
     return tuple(
-        f"{p} {runs[p]} runs, and was never merged: somebody has upgraded it otherwise, and this "
-        f"would take it back to {wanted[p]}. Merge what runs, or order that: "
-        "pawl gitops apply ENVIRONMENT --again"
+        f"the cluster runs {p} {running[p]}, which was never merged. It was upgraded outside of "
+        f"Git, and this would downgrade it to {wanted[p]}. Merge the running version, or "
+        "downgrade with: pawl gitops apply ENVIRONMENT --again"
         for p in ahead
-        if all(versions.get(p) != runs[p] for versions in known)
+        if all(versions.get(p) != running[p] for versions in history)
     )

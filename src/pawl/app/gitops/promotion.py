@@ -1,5 +1,7 @@
-"""Offer versions by a commit: those that were proven to the next environment, or the ones before to
-the same. A person opens and merges the pull request."""
+"""Create commits that promote verified versions to the next environment or revert a change.
+
+The operator opens and merges the pull request.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +23,10 @@ from pawl.ports.repository import Commit, Repository
 
 
 class Offered(msgspec.Struct, frozen=True, kw_only=True):
-    """A branch with one commit that changes an environment's versions; None where there is nothing
-    to offer."""
+    """A branch with a single commit that changes an environment's versions.
+
+    `commit` is None if the environment already has these versions.
+    """
 
     branch: str
     versions: Bundle
@@ -30,7 +34,11 @@ class Offered(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Returned(msgspec.Struct, frozen=True, kw_only=True):
-    """What a revert would do. `back`: plans by product; `kept`: why a product cannot go back."""
+    """The result of preparing a revert to the previously committed versions (`before`).
+
+    `back` holds a downgrade plan for each product that can be reverted. `kept` holds the reasons
+    why each of the other products cannot.
+    """
 
     before: Bundle
     back: dict[str, Plan]
@@ -46,23 +54,30 @@ def promote(
     to_name: str,
     accepted: Accepted,
 ) -> Offered:
-    """Offer what runs in `source` to the next environment, with the report on its run as evidence.
-    Raises `Refused` with every reason why that is no proof yet."""
+    """Commit the versions that `source` runs to a new branch for the next environment.
+
+    The commit message includes the run report as evidence.
+
+    Raises:
+        Refused: The runs in `source` do not qualify for promotion. The error lists every reason.
+    """
     file = Path(source.config.gitops.versions)
     versions = bundle.read(repository.text(file) or "", str(file))
-    there = Path(to.versions)
-    old = repository.text(there)
+    target_file = Path(to.versions)
+    old = repository.text(target_file)
     if old is None:
-        raise Refused([f"{there} is not committed: {to_name} has no versions to replace"])
-    new = dict(versions.items() - bundle.read(old, str(there)).items())
+        raise Refused(
+            [f"cannot promote to {to_name}: its versions file {target_file} is not committed"]
+        )
+    new = dict(versions.items() - bundle.read(old, str(target_file)).items())
     reports = proof(source, versions, name, accepted, new)
-    text = bundle.with_versions(old, versions, str(there))
+    text = bundle.with_versions(old, versions, str(target_file))
     branch = f"promote/{_word(to_name)}-{_word(bundle.told(versions))}"
     if not new:
         return Offered(branch=branch, versions=versions, commit=None)
-    proven = "\n\n".join(evidence(report, name, accepted) for report in reports)
-    message = f"{to_name}: {bundle.told(versions)}\n\n{proven}"
-    commit = repository.propose(branch, there, text, message)
+    evidence_text = "\n\n".join(evidence(report, name, accepted) for report in reports)
+    message = f"{to_name}: {bundle.told(versions)}\n\n{evidence_text}"
+    commit = repository.propose(branch, target_file, text, message)
     return Offered(branch=branch, versions=versions, commit=commit)
 
 
@@ -72,39 +87,44 @@ async def revert(
     name: str,
     infrastructure: Infrastructure | None = None,
 ) -> Returned:
-    """Tell which of the versions of the last change can be taken back, and offer those that can. A
-    version that its product refuses to leave stays. Raises `Refused` where nothing was changed, or
-    a run is under way, which `pawl rollback` takes back."""
+    """Commit a revert of the last version change to a new branch.
+
+    A product that cannot be downgraded keeps its current version.
+
+    Raises:
+        Refused: The versions have never changed, or a run is unfinished. Use `pawl rollback` for an
+            unfinished run.
+    """
     if run := begun.unfinished(cluster.journal):
-        raise Refused([f"run {run} is not over; this takes it back: pawl rollback {run}"])
+        raise Refused([f"run {run} is unfinished. To roll it back: pawl rollback {run}"])
     if infrastructure is not None:
         await infrastructure.prepare()
     file = Path(cluster.config.gitops.versions)
     text = repository.text(file) or ""
-    now = bundle.read(text, str(file))
-    before = _before(repository, file, now)
-    changed = {p: v for p, v in bundle.exact(before).items() if now.get(p) != v}
-    back: dict[str, Plan] = {}
-    kept: dict[str, tuple[str, ...]] = {}
+    current = bundle.read(text, str(file))
+    previous = _before(repository, file, current)
+    changed = {p: v for p, v in bundle.exact(previous).items() if current.get(p) != v}
+    downgrade_plans: dict[str, Plan] = {}
+    blockers: dict[str, tuple[str, ...]] = {}
     for product, version in changed.items():
         try:
-            back[product] = await planned(cluster, {product: version})
+            downgrade_plans[product] = await planned(cluster, {product: version})
         except Refused as refused:
-            kept[product] = refused.reasons
-    if not back:
-        return Returned(before=before, back=back, kept=kept, offered=None)
-    versions = {p: v for p, v in changed.items() if p in back}
+            blockers[product] = refused.reasons
+    if not downgrade_plans:
+        return Returned(before=previous, back=downgrade_plans, kept=blockers, offered=None)
+    versions = {p: v for p, v in changed.items() if p in downgrade_plans}
     branch = f"revert/{_word(name)}-{_word(bundle.told(versions))}"
-    message = f"{name}: back to {bundle.told(versions)}"
+    message = f"{name}: revert to {bundle.told(versions)}"
     commit = repository.propose(
         branch, file, bundle.with_versions(text, versions, str(file)), message
     )
-    offered = Offered(branch=branch, versions=versions, commit=commit)
-    return Returned(before=before, back=back, kept=kept, offered=offered)
+    change = Offered(branch=branch, versions=versions, commit=commit)
+    return Returned(before=previous, back=downgrade_plans, kept=blockers, offered=change)
 
 
 def _before(repository: Repository, file: Path, now: Bundle) -> Bundle:
-    """Return the newest committed versions that differ from those of now and can be read."""
+    """Return the most recent valid committed versions that differ from the current ones."""
     for found in bundle.committed(repository, file):
         if found != now:
             return found
@@ -112,5 +132,5 @@ def _before(repository: Repository, file: Path, now: Bundle) -> Bundle:
 
 
 def _word(text: str) -> str:
-    """Return the text as a part of a branch's name."""
+    """Convert text to a string that is valid in a Git branch name."""
     return re.sub(r"[^A-Za-z0-9.]+", "-", text).strip("-.")

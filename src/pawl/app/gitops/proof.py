@@ -1,8 +1,8 @@
-"""Whether the run of one environment proves its versions for the next, and what a person accepts.
+"""Check whether the runs in one environment justify promoting its versions to the next.
 
-A figure that missed its target holds a promotion. A person who knows that it says nothing against
-the versions accepts it by its name, with a reason; both stand in the commit, which becomes the text
-of the pull request. Lost data is never accepted.
+A report metric that missed its target blocks the promotion. An operator who knows that the new
+versions are not the cause can accept the metric by name, with a reason. Both are recorded in the
+commit message, which becomes the pull request description. Data loss can never be accepted.
 """
 
 from __future__ import annotations
@@ -22,67 +22,75 @@ from pawl.report.figures import DATA
 from pawl.report.report import Report
 
 Accepted = Mapping[str, str]
-"""Name of a figure that missed its target -> why that says nothing against the versions."""
+"""Maps the name of a metric that missed its target to the operator's reason for accepting it."""
 
 
 def proof(
     source: Cluster, versions: Bundle, name: str, accepted: Accepted, new: Collection[str]
 ) -> tuple[Report, ...]:
-    """Return the reports on the newest run there, and on those that brought the products that are
-    `new` to the next environment. Raises `Refused` with every reason why they do not prove these
-    versions."""
+    """Check that an environment's versions can be promoted, and return the supporting reports.
+
+    The reports cover the latest run in `source` and the runs that installed the products in `new`,
+    which are the products whose version will change in the next environment.
+
+    Raises:
+        Refused: The versions cannot be promoted yet. The error lists every reason.
+    """
     if run := begun.unfinished(source.journal):
-        raise Refused([f"run {run} in {name} is not over yet"])
+        raise Refused([f"run {run} in {name} has not finished yet"])
     if not source.journal.runs():
-        raise Refused([f"nothing has run in {name}, or its state is not here: see docs/gitops.md"])
+        raise Refused([f"{name} has no runs, or its journal is not available; see docs/gitops.md"])
     report = report_on(source)
-    ran = source.journal.plan(report.plan, past=True).releases if report.plan else {}
+    run_versions = source.journal.plan(report.plan, past=True).releases if report.plan else {}
     runs = {run for product, run in brought(source.journal).items() if product in new}
     reports = (report, *(report_on(source, run) for run in sorted(runs - {report.run})))
     reasons = []
-    if not bundle.exact(versions).items() <= ran.items():
+    if not bundle.exact(versions).items() <= run_versions.items():
         reasons.append(
-            f"the last run in {name} went to {bundle.told(ran) or 'nothing'}, and its file says "
-            f"{bundle.told(versions)}"
+            f"the last run in {name} installed {bundle.told(run_versions) or 'nothing'}, but its "
+            f"versions file specifies {bundle.told(versions)}"
         )
     if report.outcome != "done":
         reasons.append(f"run {report.run} in {name}: {report.verdict.sentence}")
     reasons += _held(reports, accepted)
-    if source.config.store and (off := shared(source.config.store).clock_off()):
-        reasons.append(off)
-    soaked = source.clock.now() - report.end
-    if soaked < source.config.gitops.soak:
-        left = duration(source.config.gitops.soak - soaked)
-        reasons.append(f"{name} has run them for {duration(soaked)}: {left} more (gitops.soak)")
+    if source.config.store and (clock_error := shared(source.config.store).clock_off()):
+        reasons.append(clock_error)
+    soaked_seconds = source.clock.now() - report.end
+    if soaked_seconds < source.config.gitops.soak:
+        remaining = duration(source.config.gitops.soak - soaked_seconds)
+        reasons.append(
+            f"{name} has run these versions for {duration(soaked_seconds)}, and gitops.soak "
+            f"requires {remaining} more"
+        )
     if reasons:
         raise Refused(reasons)
     return reports
 
 
 def _held(reports: Sequence[Report], accepted: Accepted) -> Iterator[str]:
-    """Yield why figures and checks hold the promotion, and which were accepted in vain."""
+    """Yield an error for each unaccepted failed metric or check, and for each unused `--accept`."""
     missed = [(f.name, f"{f.said} (target: {f.target})")
               for report in reports for f in report.figures if f.ok is False]  # fmt: skip
     missed += [(check.check, check.why) for r in reports for check in not_passed(r.packs)]
-    for name, said in missed:
+    for name, description in missed:
         if name in DATA:
-            yield f"{said}. Nobody can accept that"
+            yield f"{description}. Data loss cannot be accepted"
         elif name not in accepted:
-            yield f"{said}. Where that says nothing against the versions: --accept '{name}=WHY'"
+            yield f"{description}. If the upgrade is not the cause, pass --accept '{name}=WHY'"
     for name in accepted:
         if name not in dict(missed):
-            yield f"--accept {name!r}: no figure of that name has missed its target, nor a check"
+            yield f"--accept {name!r}: no metric or check with that name has failed"
 
 
 def evidence(report: Report, name: str, accepted: Accepted) -> str:
-    """Return what the run has proven, as Markdown for the commit."""
-    said = [(f.name, f"{f.value} (target: {f.target})") for f in report.figures]
-    said += [(check.check, check.verdict) for check in report.packs]
+    """Format a run's results as Markdown for the promotion's commit message."""
+    results = [(f.name, f"{f.value} (target: {f.target})") for f in report.figures]
+    results += [(check.check, check.verdict) for check in report.packs]
     items = [
-        f"{what}: {how}. Accepted by the author of this commit: {accepted[what]}"
-        if what in accepted and how != "pass"
-        else f"{what}: {how}"
-        for what, how in said
+        f"{label}: {result}. Accepted by the author of this commit: {accepted[label]}"
+        if label in accepted and result != "pass"
+        else f"{label}: {result}"
+        for label, result in results
     ]
     items += [f"{g.verdict}: measurements of {name}" for g in [report.gates] if g]
     return "\n".join(

@@ -1,4 +1,4 @@
-"""Tell, in a pull request, what its merge will do. Nothing is changed."""
+"""Preview what merging a pull request would do to an environment, without changing it."""
 
 from __future__ import annotations
 
@@ -21,43 +21,50 @@ async def propose(
     infrastructure: Infrastructure | None = None,
     repository: Repository | None = None,
 ) -> Proposal:
-    """Return what a merge of the versions that lie there now does to this environment. `repository`
-    holds them, where they are committed."""
+    """Return the changes that merging the checked-out versions file would make to an environment.
+
+    If `repository` is given, its history is used to detect upgrades made outside of Git.
+    """
     file = Path(cluster.config.gitops.versions)
-    wanted = bundle.read(text_of(file), str(file))
+    desired = bundle.read(text_of(file), str(file))
     applied: tuple[str, ...] = ()
-    harm: tuple[str, ...] = ()
+    violations: tuple[str, ...] = ()
     if infrastructure is not None:
         await infrastructure.prepare()
-        declared = await infrastructure.plan()
+        terraform_plan = await infrastructure.plan()
         infrastructure.discard()
-        harm = machines_touched(declared) + elsewhere(declared, cluster.config.hosts)
-        applied = beside(declared)
-    plan, refused = None, begun.in_the_way(cluster.journal, wanted)
+        violations = machines_touched(terraform_plan) + elsewhere(
+            terraform_plan, cluster.config.hosts
+        )
+        applied = beside(terraform_plan)
+    plan, refused = None, begun.in_the_way(cluster.journal, desired)
     if not refused:
         try:
-            plan = await planned(cluster, wanted)
+            plan = await planned(cluster, desired)
             if repository is not None and len(plan.steps) > 1:
-                refused = gone_further(repository, file, wanted, plan)
-        except Refused as why:
-            refused = why.reasons
+                refused = gone_further(repository, file, desired, plan)
+        except Refused as error:
+            refused = error.reasons
     return Proposal(
         environment=environment,
-        wanted=wanted,
+        wanted=desired,
         plan=plan,
         refused=refused,
         applied=applied,
-        touched=harm,
+        touched=violations,
     )
 
 
 def origin(repository: Repository, *folders: Path) -> str:
-    """Return which commit the files of these folders are of; "" where one is in no repository."""
+    """Describe the checked-out commit and whether the directories have uncommitted changes.
+
+    Returns an empty string if a directory is not in a Git repository.
+    """
     try:
-        commit, more = repository.head(), any(map(repository.uncommitted, folders))
+        commit, is_dirty = repository.head(), any(map(repository.uncommitted, folders))
     except PawlError:
         return ""
-    return f"commit {commit.id[:12]}" + (", and files that are not committed" if more else "")
+    return f"commit {commit.id[:12]}" + (", with uncommitted changes" if is_dirty else "")
 
 
 def machines_touched(declared: TerraformPlan) -> tuple[str, ...]:
@@ -69,14 +76,14 @@ def machines_touched(declared: TerraformPlan) -> tuple[str, ...]:
 
 
 def text_of(file: Path) -> str:
-    """Return the file's text. Raises Refused where it is not there."""
+    """Return the contents of the versions file. Raises `Refused` if it cannot be read."""
     try:
         return file.read_text()
     except (OSError, UnicodeError) as error:
-        why = error.strerror if isinstance(error, OSError) else "it is no text"
+        cause = error.strerror if isinstance(error, OSError) else "not a text file"
         raise Refused(
             [
-                f"{file} cannot be read ({why}): it holds the versions of this "
-                'environment, such as {"etcd": "3.6.14"}; gitops.versions names it'
+                f"{file} cannot be read ({cause}). This file, set by gitops.versions, must contain "
+                'the versions for this environment, such as {"etcd": "3.6.14"}'
             ]
         ) from error

@@ -1,1 +1,1 @@
-"""Where pawl writes for people: text from outside is shown there, never obeyed."""
+"""Terminal and log output. Untrusted text is escaped so that it is never interpreted."""

@@ -1,4 +1,4 @@
-"""Shows a fetch on standard error: one living line on a terminal, sparse plain lines elsewhere."""
+"""Show download progress on stderr: a live line on a terminal, periodic lines otherwise."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from pawl.app.output import terminal
 from pawl.ports.artifacts import ArtifactProgress
 
 EVERY = 30.0
-"""Seconds between two passing lines when standard error is no terminal (a CI log)."""
+"""Minimum time between progress lines when stderr is not a terminal, such as in a CI log."""
 
 
 class ProgressLines:
-    """A `Report`. News is printed and stays; passing lines replace one another."""
+    """A download progress callback that prints milestones and overwrites transient updates."""
 
     def __init__(self) -> None:
         self._console = terminal.console(stderr=True, soft_wrap=True)

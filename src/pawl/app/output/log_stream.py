@@ -1,7 +1,7 @@
-"""A stream for logs in which no text from outside is a command.
+"""An output stream that prevents command injection into CI systems through logs.
 
-CI systems obey lines that a job prints: they set a variable, or publish a file. An object's name or
-a webhook's denial may hold such a line.
+CI systems interpret certain lines of job output as commands, for example to set a variable or
+publish a file. An object name or a webhook's denial message could contain such a line.
 """
 
 from __future__ import annotations
@@ -12,27 +12,28 @@ from typing import Any, TextIO
 _MARKED = re.compile(r"(##\w*)\[")
 """GitHub's `##[set-output]`, Azure's `##vso[...]` and TeamCity's `##teamcity[...]`."""
 _FIRST = re.compile(r"(\n[^\S\n]*:):(?=[A-Za-z-]+(?: |::)|[A-Za-z-]*:?\Z)")
-"""GitHub's `::stop-commands::`, the first on its line (actions/runner, ActionCommand.cs), also one
-of which the rest is still to come. An address such as ::1 is none."""
+"""Matches a GitHub command such as `::stop-commands::` at the start of a line (actions/runner,
+ActionCommand.cs), even if incomplete. Does not match IPv6 addresses such as ::1."""
 _BEGUN = re.compile(r"\n[^\S\n]*:?\Z|##?\w*\Z")
 
 
 class LogStream:
-    """A text stream of which no line is a command to a CI system; all else is the stream behind.
+    r"""A text stream wrapper that escapes CI commands and delegates everything else.
 
-    The bracket or colon that makes it one is escaped, as `\\u005b` or `\\u003a`: in JSON that is
-    the same text."""
+    The bracket or colon that marks a command is replaced with `\\u005b` or `\\u003a`, which leaves
+    the meaning of JSON output unchanged.
+    """
 
     def __init__(self, behind: TextIO) -> None:
         self._behind = behind
         self._begun = "\n"
-        """The end of what was written, where the next text may make a command of it."""
+        """The end of the previous write, if the next write could complete it into a command."""
 
     def write(self, text: str) -> int:
-        begun = self._begun  # read once: a living line is drawn by a thread of its own
-        safe = _MARKED.sub(r"\1\\u005b", begun + text)
+        tail = self._begun  # read once, because another thread draws the live status line
+        safe = _MARKED.sub(r"\1\\u005b", tail + text)
         safe = _FIRST.sub(r"\1\\u003a", safe)
-        self._behind.write(safe[len(begun) :])
+        self._behind.write(safe[len(tail) :])
         end = _BEGUN.search(safe, max(safe.rfind("\n"), 0))
         self._begun = end[0] if end else ""
         return len(text)

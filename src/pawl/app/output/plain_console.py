@@ -1,4 +1,4 @@
-"""rich's console, with nothing in its text that steers a terminal."""
+"""A rich console that escapes terminal control characters in the text it prints."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from pawl.model.text import plain
 
 
 class PlainConsole(Console):
-    """Without markup, emoji codes and colours of rich's own choice: text stands as it is."""
+    """A console that prints text literally, without markup, emoji codes or auto-highlighting."""
 
     def __init__(self, **how: Any) -> None:
         super().__init__(markup=False, emoji=False, highlight=False, **how)
 
     def render_str(self, text: str, **how: Any) -> Text:
-        """Escape control characters and complete commands before the text is measured."""
+        """Escape control characters and add options to suggested commands before layout."""
         return super().render_str(plain(completed(text)), **how)
 
     def render(

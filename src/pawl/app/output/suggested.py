@@ -1,7 +1,8 @@
-"""Commands that pawl suggests, completed by what its user has given: each works as it is copied.
+"""Add the user's options to the commands that pawl suggests, so they can be pasted as is.
 
-The core and the journal name a command and what it is about ("pawl resume run-1"), for they do not
-know who reads it where. Which pawl.yaml is meant is known here, where text is shown to a person.
+Messages from the core and the journal contain bare commands such as "pawl resume run-1", because
+those layers do not know how pawl was invoked. This module adds options such as `--config` when the
+text is displayed.
 """
 
 from __future__ import annotations
@@ -26,34 +27,33 @@ TAKE = {
     ),
     "--no-probe": ("gitops apply", "resume", "rollback", "run"),
 }  # fmt: skip
-"""Options that the next command needs as well, and the commands that have them."""
+"""Options to carry over to suggested commands, each with the commands that accept it."""
 _NAMES = sorted({name for names in TAKE.values() for name in names}, key=len, reverse=True)
 _COMMAND = re.compile(rf"\bpawl ({'|'.join(_NAMES)})(?![-\w]| --config| --fleet)")
 _GIVEN: ContextVar[dict[str, str]] = ContextVar("given")
 
 
 def forget() -> None:
-    """Begin another command, which was given nothing yet."""
+    """Clear the remembered options at the start or end of a command."""
     _GIVEN.set({})
 
 
 def remember(options: dict[str, str]) -> None:
-    """Note what the command that runs was given: option -> value, "" for a switch."""
+    """Remember the current command's options, as values by option name ("" for a boolean flag)."""
     _GIVEN.set(_GIVEN.get({}) | {name: options[name] for name in TAKE if name in options})
 
 
 def completed(text: str, options: Mapping[str, str] = MappingProxyType({})) -> str:
-    """Return the text with these options, and with what was remembered, in each command that it
-    names and that takes them."""
-    given = {**_GIVEN.get({}), **options}
-    if not given or "pawl " not in text:
+    """Add the given and remembered options to each pawl command in the text that accepts them."""
+    all_options = {**_GIVEN.get({}), **options}
+    if not all_options or "pawl " not in text:
         return text
 
     def with_options(found: re.Match[str]) -> str:
         words = [found[0]]
         for name in TAKE:
-            if name in given and found[1] in TAKE[name]:
-                words += [name, *([shlex.quote(given[name])] if given[name] else [])]
+            if name in all_options and found[1] in TAKE[name]:
+                words += [name, *([shlex.quote(all_options[name])] if all_options[name] else [])]
         return " ".join(words)
 
     return _COMMAND.sub(with_options, text)

@@ -1,8 +1,9 @@
-"""Where pawl writes for people: text from outside is shown there, never obeyed.
+"""Terminal output that escapes control characters in untrusted text.
 
-`print` and `sys.stdout.write` go through `SafeStream` for as long as a command runs. rich writes
-escape sequences of its own, so it goes past that (it looks for `rich_proxied_file`), and cleans
-what it draws by itself: every console comes from `console`."""
+While a command runs, `print` and `sys.stdout.write` go through `SafeStream`. The rich library emits
+its own escape sequences, so it bypasses that wrapper through `rich_proxied_file`. Always create
+consoles with `console`, which escapes the text that rich renders.
+"""
 
 from __future__ import annotations
 
@@ -16,13 +17,15 @@ from pawl.app.output.suggested import completed, forget
 from pawl.model.text import plain
 
 if TYPE_CHECKING:
-    from rich.console import Console  # which a short command does not load
+    from rich.console import Console  # imported lazily to keep short commands fast
 
 
 class SafeStream:
-    """A text stream of which nothing is an order to a terminal; all else is the stream behind.
+    """A text stream wrapper that escapes terminal control characters.
 
-    `verbatim`: it carries a document for a program, in which no command is completed."""
+    It also adds the user's options to suggested commands, unless `verbatim` is set because the
+    output is machine-readable.
+    """
 
     def __init__(self, behind: TextIO) -> None:
         self.rich_proxied_file = behind
@@ -42,7 +45,7 @@ class SafeStream:
 
 @contextmanager
 def safe_output() -> Iterator[None]:
-    """Escape control characters in all that is printed until the end of the block."""
+    """Escape control characters on stdout and stderr until the block ends."""
     forget()
     out, err = (
         cast(TextIO, SafeStream(cast(TextIO, LogStream(stream))))
@@ -56,13 +59,13 @@ def safe_output() -> Iterator[None]:
 
 
 def verbatim() -> None:
-    """Leave commands in the standard output as they are: it is a document for a program."""
+    """Mark stdout as machine-readable, so that pawl commands in it are not rewritten."""
     if isinstance(sys.stdout, SafeStream):
         sys.stdout.verbatim = True
 
 
 def raw_stream(stream: TextIO) -> TextIO:
-    """Return the stream that the terminal reads."""
+    """Return the underlying stream of a `SafeStream`, which does not escape control characters."""
     return cast(TextIO, getattr(stream, "rich_proxied_file", stream))
 
 

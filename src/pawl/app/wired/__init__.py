@@ -1,1 +1,1 @@
-"""Which adapters a pawl.yaml asks for; `pawl.app.wiring` hands them out."""
+"""Factories that build the adapters configured in pawl.yaml, for use by `pawl.app.wiring`."""

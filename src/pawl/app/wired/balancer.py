@@ -1,4 +1,4 @@
-"""Which load balancer stands before the API servers."""
+"""Build the adapter for the load balancer in front of the API servers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def balancer(session: Session) -> Balancer | None:
-    """Return the load balancer, None where pawl drives none."""
+    """Return the load balancer adapter, or None if pawl does not control a load balancer."""
     from pawl.adapters.balancer import HaproxyBalancer, MovingAddress
 
     config, port, hosts = session.config.load_balancer, session.config.api.port, session.hosts
@@ -25,8 +25,8 @@ def balancer(session: Session) -> Balancer | None:
         return None
     match config.kind:
         case "health" if config.address:
-            asked = host_and_port(session.config.api.endpoint)[1] or 443
-            return MovingAddress(config, hosts, servers, asked)
+            endpoint_port = host_and_port(session.config.api.endpoint)[1] or 443
+            return MovingAddress(config, hosts, servers, endpoint_port)
         case "health" | "local":
             return None
         case "haproxy":
@@ -38,5 +38,5 @@ def balancer(session: Session) -> Balancer | None:
             from pawl.adapters.aws.balancer import AwsBalancer
             from pawl.adapters.aws.targets import ClassicBalancer, TargetGroup
 
-            of_kind = TargetGroup if config.kind == "aws-nlb" else ClassicBalancer
-            return AwsBalancer(of_kind(session.aws, config.name), hosts, servers, port)
+            target_class = TargetGroup if config.kind == "aws-nlb" else ClassicBalancer
+            return AwsBalancer(target_class(session.aws, config.name), hosts, servers, port)

@@ -1,4 +1,4 @@
-"""Which provider makes and removes machines."""
+"""Build the provider that creates and deletes machines."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def provider(session: Session) -> Machines | None:
-    """Return the provider of machines, None where pawl may not make any."""
+    """Return the configured machine provider, or None if `machines.provider` is "none"."""
     config = session.config
     match config.machines.provider:
         case "none":
@@ -22,8 +22,8 @@ def provider(session: Session) -> Machines | None:
             from pawl.adapters.files import cache_home
             from pawl.lab.provider import LabMachines
 
-            programs = artifact_store(config.artifacts).resolver  # never its own packages
-            return LabMachines(config.machines.lab, programs, cache=cache_home() / "lab")
+            resolver = artifact_store(config.artifacts).resolver  # never the lab's own packages
+            return LabMachines(config.machines.lab, resolver, cache=cache_home() / "lab")
         case "terraform":
             from pawl.adapters.machines.terraform import TerraformMachines
 
@@ -42,9 +42,10 @@ def _aws(session: Session) -> Machines:
     arrivals = ConsoleKeys(
         session.aws,
         KnownHosts(Path(config.ssh.known_hosts), config.ssh.port),
-        lambda: session.connections,  # they look up machines here
+        # lazy, because connections look up hosts through this provider
+        lambda: session.connections,
         aws.host_keys,
         timeouts.read,
     )
-    registers = balancer.name if balancer and balancer.kind in ("aws-nlb", "aws-elb") else ""
-    return AwsMachines(session.aws, aws.groups, arrivals, timeouts.machine_ready, registers)
+    balancer_name = balancer.name if balancer and balancer.kind in ("aws-nlb", "aws-elb") else ""
+    return AwsMachines(session.aws, aws.groups, arrivals, timeouts.machine_ready, balancer_name)

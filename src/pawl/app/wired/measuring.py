@@ -1,4 +1,4 @@
-"""What measures a cluster: its metrics server, the gates over it, and what proves them."""
+"""Build the metrics client, the metric checks and their backtest store from pawl.yaml."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ from pawl.ports.metrics import Metrics
 
 
 class Measuring:
-    """The section `metrics` of one pawl.yaml; `stack` closes its connections."""
+    """The components configured by the `metrics` section of pawl.yaml, created on first use.
+
+    `stack` closes their connections.
+    """
 
     def __init__(
         self, config: Config, journal: Journal, clock: Clock, stack: AsyncExitStack
@@ -66,14 +69,18 @@ class Measuring:
         return Measurer(metrics, config, self.gates, self.rules, window=self._policy.window)
 
     def demand(self, only: Sequence[str] = ()) -> Measurer:
-        """Return what measures the gates `only`, or all. Raises ConfigError if there is no metrics
-        server, or no such gate."""
+        """Return a measurer for the metric checks named in `only`, or for all checks if it is
+        empty.
+
+        Raises:
+            ConfigError: No metrics server is configured, or a check name is unknown.
+        """
         measurer = self.measurer
         if measurer is None or self._config is None:
             raise ConfigError(
                 "pawl verify",
                 [
-                    "no metrics are configured, so there is nothing to judge by: add `metrics: "
+                    "no metrics are configured, so there is nothing to evaluate. Add `metrics: "
                     "{url: https://…}` to pawl.yaml (docs/verify.md)."
                 ],
             )
@@ -83,23 +90,23 @@ class Measuring:
         if unknown := [name for name in only if name not in known]:
             names = ", ".join(sorted(known))
             raise ConfigError(
-                "--gate", [f"no gate is called {name}; known: {names}" for name in unknown]
+                "--gate", [f"unknown metric check {name}; known: {names}" for name in unknown]
             )
         gates = [g for name, g in known.items() if name in only]
         return Measurer(measurer.metrics, self._config, gates, window=self._policy.window)
 
     @property
     def digest(self) -> str:
-        """Return the digest of the gates' settings, for which a proof of them is valid."""
+        """Return a digest of the metric check settings. A backtest is valid for one digest only."""
         config = self._config
-        more = config and [
+        query_settings = config and [
             config.step,
             config.rate_window,
             config.warm_up,
             config.placement,
             config.labels,
         ]
-        return replay.digest(self.gates, self.rules, more)
+        return replay.digest(self.gates, self.rules, query_settings)
 
     @property
     def proofs(self) -> Proofs:
@@ -107,21 +114,22 @@ class Measuring:
 
     @property
     def gating(self) -> Gating | None:
-        """Return what a run needs for gates, None if there are no metrics or gates are off."""
+        """Return the metric checks for a run, or None if they are off or no metrics are
+        configured."""
         policy = self._policy
         if self.measurer is None or policy.mode == "off":
             return None
-        held = ""
+        advisory_reason = ""
         if policy.mode == "watch":
-            held = "because policy.gates.mode is watch."
+            advisory_reason = "because policy.gates.mode is watch."
         elif policy.mode == "proven":
-            proof, now = self.proofs.load(), self._clock.now()
-            held = replay.unproven(proof, self.digest, policy.false_alarms, now)
-        return Gating(measurer=self.measurer, held=held)
+            backtest, now = self.proofs.load(), self._clock.now()
+            advisory_reason = replay.unproven(backtest, self.digest, policy.false_alarms, now)
+        return Gating(measurer=self.measurer, held=advisory_reason)
 
     @cached_property
     def silencing(self) -> Silencing | None:
-        """Return what a run needs to silence alerts, None if no Alertmanager is configured."""
+        """Return the settings and client for silencing alerts, or None without an Alertmanager."""
         config = self._config
         if config is None or not config.alertmanager:
             return None

@@ -1,4 +1,4 @@
-"""Who runs a verification pack."""
+"""Build the runner for a verification pack."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pawl.model.settings.machines import MachinesConfig
 
 
 def pack_runner(path: Path, machines: MachinesConfig) -> PackRunner:
-    """Return the runner of one verification pack; it makes experiments only in a lab."""
+    """Load a verification pack and return its runner. Chaos experiments run only in a lab."""
     path = path.resolve()
     pack = load_pack(path)
 

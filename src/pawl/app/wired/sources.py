@@ -1,4 +1,4 @@
-"""What looks at a cluster read of it: all that may break with an upgrade, and all that may tell."""
+"""Build the live data sources for `pawl scan` and `pawl inventory`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def scan_source(
     session: Session, verdicts: ApiVerdicts, state: ClusterState, logs: AuditLogs
 ) -> ScanSource:
-    """Return what `pawl scan` reads; `state` tells where audit logs are."""
+    """Return the data source for `pawl scan`, using `state` to locate the audit logs."""
     config, inventory = session.config, session.inventory
     flags = _api_flags(session, state)
     store = stored.of_flags(next(filter(None, flags.values()), ()))
@@ -46,14 +46,14 @@ def scan_source(
 def inventory_source(
     session: Session, state: ClusterState | None, logs: AuditLogs, *, clients: bool
 ) -> InventorySource:
-    """Return what `pawl inventory` reads.
+    """Return the data source for `pawl inventory`.
 
-    `state` tells where audit logs and programs are; without it they are left out. Without `clients`
-    the API servers' counts of calls are left out too.
+    `state` is used to locate audit logs and binaries, which are skipped if it is None. If `clients`
+    is false, the API servers' request counts are skipped too.
     """
     servers = _servers(session)
-    reached = {h.name for h in state.hosts if h.reachable} if state else set()
-    nodes = {h.node_name: h.name for h in session.inventory.all() if h.name in reached}
+    reachable = {h.name for h in state.hosts if h.reachable} if state else set()
+    nodes = {h.node_name: h.name for h in session.inventory.all() if h.name in reachable}
 
     async def programs(found: Sequence[WorkloadFact]) -> processes.Answer:
         return await processes.read(session.connections, nodes, found)
@@ -68,13 +68,13 @@ def inventory_source(
 
 
 def _servers(session: Session) -> list[tuple[str, str]]:
-    """Return host and own address of each API server."""
+    """Return the host name and direct URL of each API server."""
     port = session.config.api.port
     return [(h.name, own_url(h, port)) for h in session.inventory.with_role("control-plane")]
 
 
 def _logs(session: Session, state: ClusterState | None, logs: AuditLogs) -> Logs:
-    """Return the audit logs of the API servers in `state`, and those that were given."""
+    """Return the audit logs of the API servers in `state`, plus the user-supplied log files."""
     flags = _api_flags(session, state) if state else {}
     host_paths = {host.name: host.audit_log for host in state.hosts} if state else {}
     return Logs(
@@ -86,7 +86,7 @@ def _logs(session: Session, state: ClusterState | None, logs: AuditLogs) -> Logs
 
 
 def _api_flags(session: Session, state: ClusterState) -> dict[str, tuple[str, ...]]:
-    """Return the flags of the API server on each control plane that answered."""
-    reached = {h.name: h for h in state.hosts if h.reachable}
+    """Return the kube-apiserver flags of each reachable control plane host."""
+    reachable = {h.name: h for h in state.hosts if h.reachable}
     names = [h.name for h in session.inventory.with_role("control-plane")]
-    return {n: reached[n].of("kube-apiserver").flags for n in names if n in reached}
+    return {n: reachable[n].of("kube-apiserver").flags for n in names if n in reachable}

@@ -1,4 +1,4 @@
-"""Where the journal of a cluster lies, and what holds its lock: files, or the fleet's database."""
+"""Build a cluster's journal, lock and prober, backed by local files or the fleet database."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def open_journal(config: Config) -> Journal:
-    """Return the journal of a cluster: its own file, or its part of the fleet's database."""
+    """Open a cluster's journal, in its local SQLite file or in the fleet's PostgreSQL database."""
     if not config.store:
         return SqliteJournal(Path(config.state) / "journal.db")
     database = shared(config.store)
@@ -28,7 +28,7 @@ def open_journal(config: Config) -> Journal:
 
 
 def lock(config: Config, journal: Journal) -> LocalLock:
-    """Return what lets only one pawl run something there, on this machine or in the fleet."""
+    """Return the lock that allows one pawl process per cluster, locally or across the fleet."""
     file = Path(config.state) / "lock"
     if not config.store:
         return FileLock(file)
@@ -41,13 +41,13 @@ def prober(config: Config) -> Prober:
     """Return the prober of a cluster."""
     from pawl.probes.process import ProberProcess, directory
 
-    place = directory(Path(config.state))
+    records_dir = directory(Path(config.state))
     if not config.store:
-        return ProberProcess(config, place, holder())
+        return ProberProcess(config, records_dir, holder())
     database = shared(config.store)
     from pawl.adapters.store.fleet_prober import FleetProber
 
-    return FleetProber(config, place, database, config.cluster, holder())
+    return FleetProber(config, records_dir, database, config.cluster, holder())
 
 
 def shared(store: str) -> Database:
@@ -56,6 +56,6 @@ def shared(store: str) -> Database:
         from pawl.adapters.store.postgres import database
     except ImportError as error:
         raise ConfigError(
-            "store", [f"needs {error.name}: type pip install '.[fleet]' in pawl's checkout"]
+            "store", [f"requires {error.name}. Run pip install '.[fleet]' in pawl's checkout"]
         ) from error
     return database(store)

@@ -1,1 +1,1 @@
-"""The commands that upgrade a cluster, set pawl up, or raise a lab: a module a command."""
+"""The upgrade, setup and lab commands, with one module per command."""

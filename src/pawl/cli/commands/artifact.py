@@ -31,32 +31,32 @@ SourceName = Literal["cache", "download", "conda-forge", "build"]
 
 app = App(
     name="artifact",
-    help="Fetch and keep the binaries of Kubernetes and etcd, each verified by its SHA-256.",
+    help="Download and cache Kubernetes and etcd binaries, verifying each by its SHA-256.",
 )
 
 
 @app.command
 def fetch(
     component: Annotated[str, Parameter(help="kubernetes, etcd, or one component.")],
-    versions: Annotated[list[str], Parameter(help="One release or several: 1.36.0 1.37.0.")],
+    versions: Annotated[list[str], Parameter(help="One or more releases: 1.36.0 1.37.0.")],
     /,
     *,
     from_: Annotated[
-        Path | None, Parameter(name="--from", help="Look into this directory first.")
+        Path | None, Parameter(name="--from", help="Search this directory first.")
     ] = None,
     source: Annotated[
         tuple[SourceName, ...],
-        Parameter(help="Ask only these sources, in this order.", negative=()),
+        Parameter(help="Use only these sources, in this order.", negative=()),
     ] = ("cache", "download"),
     into: Annotated[
-        Path | None, Parameter(help="Also put the binaries here, under their names.")
+        Path | None, Parameter(help="Also copy the binaries to this directory.")
     ] = None,
     processor: Annotated[
         Literal["amd64", "arm64"] | None,
-        Parameter(help="That of the hosts; by default the one of this machine."),
+        Parameter(help="The CPU architecture of the hosts. Defaults to that of this machine."),
     ] = None,
     go_cache: Annotated[
-        str, Parameter(help="For a build: `default` (the machine's own Go caches) or a directory.")
+        str, Parameter(help="The Go cache for builds: `default` (the system's) or a directory.")
     ] = "",
     keep_go_cache: Annotated[
         bool, Parameter(help="Keep the build's private Go caches (up to 10 GB).", negative=())
@@ -66,11 +66,11 @@ def fetch(
 ) -> None:
     """Fetch binaries into the cache, verify them, and list them.
 
-    Where pawl.yaml says `layout.kind: kubeadm`, the kubelet comes in its Debian or RPM packages.
+    If pawl.yaml sets `layout.kind: kubeadm`, the kubelet is fetched as Debian or RPM packages.
 
-    Names: kubernetes (all but kubeadm), etcd (with etcdctl and etcdutl), or one component.
-    For a lab, `--source conda-forge` installs Kubernetes with micromamba, and `--source build`
-    compiles Go modules.
+    COMPONENT is kubernetes (everything except kubeadm), etcd (with etcdctl and etcdutl), or a
+    single component. For a test cluster, `--source conda-forge` installs Kubernetes with
+    micromamba, and `--source build` compiles it from Go modules.
 
     For example:
 
@@ -81,7 +81,7 @@ def fetch(
         pawl artifact fetch kubernetes 1.37.0 --from /mnt/usb/kubernetes-1.37.0
     """
     if not versions:
-        raise ArtifactError(f"name the release of {component} too, for example 1.37.0")
+        raise ArtifactError(f"specify a release of {component}, for example 1.37.0")
     cluster = _cluster(config)
     settings = msgspec.structs.replace(
         cluster.artifacts if cluster else ArtifactsConfig(),
@@ -97,27 +97,27 @@ def fetch(
             fetch = partial(store.artifacts.fetch, processor=processor or "", progress=lines)
             return [await fetch(component, version) for version in versions]
 
-    got = anyio.run(run)
+    artifacts = anyio.run(run)
     if not keep_go_cache:
         store.builder.clean()
-    for artifact in got:
+    for artifact in artifacts:
         if into is not None:
-            place(artifact, into if len(got) == 1 else into / str(artifact.version))
-    _show_artifacts(got, output)
+            place(artifact, into if len(artifacts) == 1 else into / str(artifact.version))
+    _show_artifacts(artifacts, output)
 
 
 @app.command(name="import")
 def import_(
-    directory: Annotated[Path, Parameter(help="Where they lie, each under its own name.")],
+    directory: Annotated[Path, Parameter(help="The directory that contains the binaries.")],
     component: Annotated[str, Parameter(help="kubernetes, etcd, or one component.")],
-    version: Annotated[str, Parameter(help="Their exact release: 1.37.0.")],
+    version: Annotated[str, Parameter(help="The exact release of the binaries: 1.37.0.")],
     /,
     *,
     output: Output = "table",
 ) -> None:
-    """Take binaries from a directory into the cache, replacing what is there.
+    """Import binaries from a directory into the cache, replacing any cached copies.
 
-    Each must be the released file, or have its SHA-256 in a file SHA256SUMS beside it.
+    Each binary must match the official release, or be listed in a SHA256SUMS file next to it.
 
     For example:
 
@@ -137,11 +137,11 @@ def import_(
 def list_(
     *,
     known: Annotated[
-        bool, Parameter(help="List what can be fetched instead of what is there.", negative=())
+        bool, Parameter(help="List the components that can be fetched instead.", negative=())
     ] = False,
     output: Output = "table",
 ) -> None:
-    """List what the cache holds, the latest used first.
+    """List the cached artifacts, most recently used first.
 
     For example:
 
@@ -174,11 +174,11 @@ def prune(
         float | None, Parameter(help="Keep at most this many gigabytes; 0 removes everything.")
     ] = None,
     now: Annotated[
-        bool, Parameter(help="Also what was used within the last hour.", negative=())
+        bool, Parameter(help="Also remove artifacts used within the last hour.", negative=())
     ] = False,
     output: Output = "table",
 ) -> None:
-    """Remove what was not used for the longest time, and what broken-off builds left.
+    """Remove the least recently used artifacts and the files left by interrupted builds.
 
     For example:
 
@@ -186,7 +186,7 @@ def prune(
         pawl artifact prune --max-gb 2
     """
     if max_gb is not None and not 0 <= max_gb < float("inf"):
-        raise ConfigError("--max-gb", [f"{max_gb:g} is no size; 0 removes everything"])
+        raise ConfigError("--max-gb", [f"{max_gb:g} is not a valid size; 0 removes everything"])
     store = artifact_store()
     store.cache.prepare()
     limit = store.max_bytes if max_gb is None else int(max_gb * 10**9)
@@ -195,12 +195,12 @@ def prune(
     _show([_row(item) for item in removed], _COLUMNS, output)
     if output == "table":
         terminal.console(stderr=True).print(
-            f"{counted(len(removed), 'artefact')} removed, {_megabytes(freed)} of build caches"
+            f"{counted(len(removed), 'artifact')} removed, {_megabytes(freed)} of build caches"
         )
 
 
 def _cluster(given: Path | None) -> Config | None:
-    """Return the configuration in pawl.yaml, None if there is none and none was named."""
+    """Load pawl.yaml, or return None if no file was specified and no default file exists."""
     from pawl.adapters.config import find_config_if_any, load_config
 
     found = find_config_if_any(given)
@@ -208,7 +208,7 @@ def _cluster(given: Path | None) -> Config | None:
 
 
 def place(artifact: Artifact, directory: Path) -> None:
-    """Put the binaries into a directory under their names, each complete or not there."""
+    """Copy an artifact's binaries into a directory, writing each file atomically."""
     directory.mkdir(parents=True, exist_ok=True)
     for file in artifact.files:
         temporary = directory / f".{file.name}.{os.getpid()}"

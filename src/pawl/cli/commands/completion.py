@@ -1,7 +1,7 @@
-"""`pawl completion`: print the completion script of a shell.
+"""`pawl completion`: print a shell completion script.
 
-The scripts are kept as files, because shells run this at each start; `make pages` writes them anew
-from the commands, and a test compares them.
+The scripts are pregenerated because shells run this command at every startup. `make pages`
+regenerates them, and a test checks that they are up to date.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ def _files() -> resources.abc.Traversable:
 
 
 def scripts() -> dict[str, str]:
-    """Return the script of each shell by its file's name, made from the commands."""
+    """Generate the completion script for each shell, keyed by file name."""
     from pawl.cli.application import app
 
-    made = {}
+    generated = {}
     for shell in get_args(Shell):
         script = app.generate_completion(shell=shell).rstrip("\n") + "\n"
-        if shell == "bash":  # offers files where the command has no words: `pawl lint dep<TAB>`
+        if shell == "bash":  # fall back to file name completion: `pawl lint dep<TAB>`
             script = script.replace("complete -F", "complete -o default -F")
-        made[f"pawl.{shell}"] = script
-    return made
+        generated[f"pawl.{shell}"] = script
+    return generated

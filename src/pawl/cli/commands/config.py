@@ -15,14 +15,14 @@ from pawl.cli.options import SWITCH, ConfigFile
 from pawl.model.errors import ConfigError
 from pawl.model.plural import counted
 
-app = App(name="config", help="Check the configuration, print its schema and its reference.")
+app = App(name="config", help="Validate pawl.yaml, or print its schema or settings reference.")
 
 
 @app.command
 async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = None) -> int:
-    """Read pawl.yaml and name all its mistakes at once, each with how to fix it.
+    """Validate pawl.yaml and list every error, with instructions for fixing it.
 
-    Without --hosts it logs in nowhere. Exit code 4 when there is a mistake.
+    No host is contacted unless you pass --hosts. The exit code is 4 if there are errors.
 
     For example:
 
@@ -33,7 +33,7 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
     Parameters
     ----------
     hosts
-        Log in to every host too, and become root there.
+        Also check that pawl can log in to every host and become root.
     """
     path = find_config(config)
     loaded = load_config(path)
@@ -41,10 +41,11 @@ async def check(*, hosts: Annotated[bool, SWITCH] = False, config: ConfigFile = 
     parts = ", ".join(f"{len(loaded.with_role(role))} {role}" for role in roles)
     if hosts:
         async with wiring.open_session(path) as session:
-            if closed := await session.closed_hosts():
-                raise ConfigError(str(path), closed)
-    print(f"{path}: good; cluster {loaded.cluster}, {counted(len(loaded.hosts), 'host')} ({parts})")
-    print("pawl is root on each of them" if hosts else "no host was asked; --hosts logs in to each")
+            if errors := await session.closed_hosts():
+                raise ConfigError(str(path), errors)
+    count = counted(len(loaded.hosts), "host")
+    print(f"{path}: valid; cluster {loaded.cluster}, {count} ({parts})")
+    print("pawl has root access to every host" if hosts else "pass --hosts to also test SSH access")
     return 0
 
 
@@ -62,7 +63,7 @@ def schema() -> int:
 
 @app.command
 def reference() -> int:
-    """Print what every setting means, as Markdown.
+    """Print the reference of all settings as Markdown.
 
     For example:
 

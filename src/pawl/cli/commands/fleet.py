@@ -1,4 +1,4 @@
-"""`pawl fleet`: the calendar of a campaign, how it stands, and what may begin now."""
+"""`pawl fleet`: preview, monitor and start the upgrades of many clusters."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from pawl.fleet.decide import Begin, Member, Wait, decide
 from pawl.model.errors import ConfigError
 from pawl.rules.windows import shown
 
-app = App(name="fleet", help="Upgrade many clusters in waves; see the calendar beforehand.")
+app = App(name="fleet", help="Upgrade many clusters in waves, and preview the schedule.")
 app.command(approve_wave, name="approve")
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """How one cluster of a campaign stands."""
+    """The status of one cluster in a fleet upgrade."""
 
     cluster: str
     wave: str
@@ -50,10 +50,10 @@ async def plan(
     calendar_file: Annotated[bool, Parameter(name="--ics", negative=())] = False,
     fleet: FleetFile = HERE,
 ) -> int:
-    """Print when each cluster would begin and be done, before anybody approves anything.
+    """Print when each cluster's upgrade would start and finish. No approval is needed.
 
-    Lengths are predicted from the clusters' plans; "about" marks a cluster that has none yet.
-    Exits with 1 when some cluster would never begin, or its pawl.yaml has a mistake; it says why.
+    Durations are predicted from the clusters' plans; "about" marks a cluster without a plan. The
+    exit code is 1 if a cluster would never start or has an invalid pawl.yaml; the reason is shown.
 
     For example:
 
@@ -63,26 +63,26 @@ async def plan(
     Parameters
     ----------
     calendar_file
-        Print iCalendar instead.
+        Print the schedule in iCalendar format.
     """
     settings, now = load(fleet), time.time()
     async with followed(settings) as clusters:
         entries = foreseen(settings, clusters, await members(settings, clusters), now)
-        mistakes = [
-            f"{c.name} begins only when this is mended: {c.mistake}"
+        errors = [
+            f"{c.name} cannot start until this is fixed: {c.mistake}"
             for c in clusters
             if c.mistake and not settings.skips(c.name)
         ]
     if calendar_file:
         sys.stdout.write(ics(entries, now))
     elif output == "table":
-        lines([_row(e) for e in entries], ("cluster", "wave", "begins", "done"))
+        lines([_row(e) for e in entries], ("cluster", "wave", "start", "end"))
     else:
         emit(entries, (), output)
-    for mistake in mistakes:
-        print(f"pawl: {mistake}", file=sys.stderr)
-    never = mistakes or any(e.why for e in entries)
-    return exit_codes.FINDINGS if never else exit_codes.DONE
+    for error in errors:
+        print(f"pawl: {error}", file=sys.stderr)
+    is_blocked = errors or any(e.why for e in entries)
+    return exit_codes.FINDINGS if is_blocked else exit_codes.DONE
 
 
 def _row(entry: Entry) -> tuple[str, ...]:
@@ -97,9 +97,9 @@ def _row(entry: Entry) -> tuple[str, ...]:
 
 @app.command
 async def status(*, output: Output = "table", fleet: FleetFile = HERE) -> int:
-    """Show how each cluster stands, and why some wait.
+    """Show the upgrade status of each cluster, and why it is waiting.
 
-    Exit code 1 when one has failed, or has landed and something speaks against its run.
+    The exit code is 1 if a run failed, or completed with problems that block other clusters.
 
     For example:
 
@@ -108,37 +108,37 @@ async def status(*, output: Output = "table", fleet: FleetFile = HERE) -> int:
     """
     settings = load(fleet)
     async with followed(settings) as clusters:
-        known = await members(settings, clusters)
-        answers = answered(settings, clusters, known, time.time())
-    rows = [_stands(m, answers.get(m.name)) for m in known]
+        fleet_members = await members(settings, clusters)
+        decisions = answered(settings, clusters, fleet_members, time.time())
+    rows = [_stands(m, decisions.get(m.name)) for m in fleet_members]
     emit(rows, ("cluster", "wave", "stands", "why"), output)
-    bad = any(m.failed or m.against for m in known if not m.skipped)
-    return exit_codes.FINDINGS if bad else exit_codes.DONE
+    has_problems = any(m.failed or m.against for m in fleet_members if not m.skipped)
+    return exit_codes.FINDINGS if has_problems else exit_codes.DONE
 
 
 def _stands(member: Member, answer: Begin | Wait | None) -> Row:
     until = None
     if member.skipped and member.begun is None:
-        stands, why = "skipped", member.skipped
+        state, why = "skipped", member.skipped
     elif member.failed:
-        stands, why = "stopped", f"{member.failed} {member.skipped}".rstrip()
+        state, why = "stopped", f"{member.failed} {member.skipped}".rstrip()
     elif member.done:
-        stands, why = "done", member.against
+        state, why = "done", member.against
     elif answer is None:
-        stands, why = "at work", ""
+        state, why = "at work", ""
     else:
-        stands, why = ("may begin" if isinstance(answer, Begin) else "waits"), answer.why
+        state, why = ("may begin" if isinstance(answer, Begin) else "waits"), answer.why
         until = answer.until if isinstance(answer, Wait) else None
-    return Row(cluster=member.name, wave=member.wave, stands=stands, why=why, until=until)
+    return Row(cluster=member.name, wave=member.wave, stands=state, why=why, until=until)
 
 
 @app.command
 async def run(*, dry_run: Annotated[bool, SWITCH] = False, fleet: FleetFile = HERE) -> int:
-    """Start the runs that may begin now, each as a process of its own, and return.
+    """Start each run that is due as a background process, and exit.
 
-    Call it again and again, from cron or a timer: it begins what has become possible since, and
-    nothing twice. A cluster needs an approved plan. A run that it has begun, and whose process was
-    killed, goes on.
+    Run this command periodically from cron or a timer. It is idempotent: each call starts only the
+    runs that have become due. A cluster needs an approved plan. If the process of a run started by
+    this command was killed, the run is resumed.
 
     For example:
 
@@ -148,29 +148,29 @@ async def run(*, dry_run: Annotated[bool, SWITCH] = False, fleet: FleetFile = HE
     Parameters
     ----------
     dry_run
-        Say which would begin, and start none.
+        List the runs that would start, without starting them.
     """
     settings = load(fleet)
     async with followed(settings) as clusters:
         launcher = None if dry_run else Launcher(fleet=fleet)
         for name in go_on(clusters, launcher):
-            print(f"{name} {'would go on' if dry_run else 'goes on'}")
+            print(f"{name} {'would resume' if dry_run else 'resumed'}")
         answers = decide(settings.waves, await members(settings, clusters), time.time())
         names = begin(clusters, answers, launcher)
         for name in names:
-            print(f"{name} {'would begin' if dry_run else 'begins'}")
+            print(f"{name} {'would start' if dry_run else 'started'}")
         if dry_run and not names:
-            print("none may begin now; `pawl fleet status` tells why", file=sys.stderr)
+            print("no cluster can start now; `pawl fleet status` shows why", file=sys.stderr)
     return exit_codes.DONE
 
 
 @app.command
 async def work(*clusters: str, fleet: FleetFile = HERE) -> int:
-    """Begin the runs whose turn has come, and go on with those that another worker has left.
+    """Run a worker that starts due runs and takes over the runs of stopped workers.
 
-    Start as many as you like, on any machines; whichever dies, the others go on. Their journals lie
-    in one database (`store` in each pawl.yaml). A signal hands the runs on at their next safe
-    points; a second one ends the worker at once, which is safe too.
+    You can run any number of workers on any machines; if one fails, the others continue. They share
+    one database for the journals (`store` in each pawl.yaml). The first signal hands over the runs
+    at their next safe points. A second signal stops the worker immediately, which is also safe.
 
     For example:
 
@@ -180,16 +180,20 @@ async def work(*clusters: str, fleet: FleetFile = HERE) -> int:
     Parameters
     ----------
     clusters
-        Names of the clusters that this machine reaches, or patterns of them; all by default.
+        Names or patterns of the clusters that this machine can reach. Defaults to all clusters.
     """
     stores = stores_of(load(fleet))
     if len(stores) != 1 or "" in stores:
-        raise ConfigError(str(fleet), ["clusters: workers need one `store` in every pawl.yaml"])
-    turns, ends = shared(stores.pop()), Stop()
-    turns.asks_often()
-    worker = Worker(fleet, clusters or ("*",), turns, partial(drive, fleet), Voice(sys.stdout).say)
+        raise ConfigError(
+            str(fleet), ["clusters: workers need the same `store` in every pawl.yaml"]
+        )
+    database, stop = shared(stores.pop()), Stop()
+    database.asks_often()
+    worker = Worker(
+        fleet, clusters or ("*",), database, partial(drive, fleet), Voice(sys.stdout).say
+    )
     async with anyio.create_task_group() as group:
-        group.start_soon(signals, ends, group.cancel_scope)
-        await worker.work(ends)
+        group.start_soon(signals, stop, group.cancel_scope)
+        await worker.work(stop)
         group.cancel_scope.cancel()
     return exit_codes.DONE

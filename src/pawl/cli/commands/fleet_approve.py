@@ -1,4 +1,4 @@
-"""`pawl fleet approve`: a wave's plans, shown in groups that are alike and approved at once."""
+"""`pawl fleet approve`: review a wave's plans, grouped by similarity, and approve them all."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from pawl.planning.render import points_of_no_return
 from pawl.rules.windows import shown
 
 WIDTH = 100
-"""Letters of a line, at most, in which clusters are listed."""
+"""Maximum width, in characters, of the lines that list clusters."""
 
 TOGETHER = "\N{NO-BREAK SPACE}"
 
@@ -39,11 +39,11 @@ def approve_wave(
     why: str = "",
     fleet: FleetFile = HERE,
 ) -> int:
-    """Approve the plans of a wave that wait for it, once you have seen what they do.
+    """Review and approve all plans in a wave that are waiting for approval.
 
-    Plans that do the same are shown as one, the others with what sets them apart; then it asks.
-    Exactly the plans that were shown are approved, whatever is made meanwhile. Each cluster keeps
-    its own approval, as `pawl approve` gives it. Exit code 1 when you say no.
+    Equivalent plans are shown as one group, and the others with their differences, before a
+    confirmation prompt. Only the plans shown are approved, even if new ones appear in the meantime.
+    Each cluster records its own approval, as with `pawl approve`. Exit code 1 means you declined.
 
     For example:
 
@@ -54,48 +54,46 @@ def approve_wave(
     Parameters
     ----------
     wave
-        Its name in fleet.yaml.
+        The name of the wave in fleet.yaml.
     names
-        What is approved: `plan` if nothing is named, or the names of points of no return.
+        The points of no return to approve, or `plan` (the default) for the plan itself.
     yes
-        Show them, and approve them without asking.
+        Show the plans and approve them without a prompt.
     by
-        Who approves; by default the user of this shell.
+        The name of the approver. Defaults to the current user.
     why
-        The reason, such as a change's number. It is kept.
+        The reason to record in the journal, such as a change ticket number.
     """
     settings = load(fleet)
     waves = {w.name: w for w in settings.waves}
     if wave not in waves:
         raise ConfigError(str(fleet), [f"waves: none is named `{wave}`; {nearest(wave, waves)}"])
-    found = anyio.run(waiting, settings, waves[wave], names or ("plan",))
-    for left in found.left_out:
-        print(f"pawl: left out {left}", file=sys.stderr)
-    if not found.plans:
-        print(f"nothing of {wave} waits for this approval")
+    pending = anyio.run(waiting, settings, waves[wave], names or ("plan",))
+    for skipped in pending.left_out:
+        print(f"pawl: skipped {skipped}", file=sys.stderr)
+    if not pending.plans:
+        print(f"no plan in {wave} is waiting for this approval")
         return exit_codes.DONE
-    for line in _told(found.plans):
+    for line in _told(pending.plans):
         print(line)
     part = f"{' and '.join(names)} of " if names else ""
-    what = f"{part}{counted(len(found.plans), 'plan')}"
-    if not yes and not _agrees(f"Approve {what}? [y/N] "):
-        print(
-            "pawl: nothing was approved; to approve without a question, add --yes", file=sys.stderr
-        )
+    subject = f"{part}{counted(len(pending.plans), 'plan')}"
+    if not yes and not _agrees(f"Approve {subject}? [y/N] "):
+        print("pawl: nothing was approved; to skip the prompt, pass --yes", file=sys.stderr)
         return exit_codes.FINDINGS
     by = by or who()
-    failed = anyio.run(partial(approve, found.plans, by=by, why=why))
+    failed = anyio.run(partial(approve, pending.plans, by=by, why=why))
     for each in failed:
         print(f"pawl: not approved: {each}", file=sys.stderr)
-    print(f"approved {part}{counted(len(found.plans) - len(failed), 'plan')} by {by}")
-    later = dict.fromkeys(name for each in found.plans for name in each.later)
-    then = f"; they will wait for: pawl fleet approve {wave} {' '.join(later)}" if later else ""
-    print(f"each begins in its turn: pawl fleet status{then}")
+    print(f"approved {part}{counted(len(pending.plans) - len(failed), 'plan')} by {by}")
+    later = dict.fromkeys(name for each in pending.plans for name in each.later)
+    hint = f"; they will wait for: pawl fleet approve {wave} {' '.join(later)}" if later else ""
+    print(f"each cluster starts according to the schedule: pawl fleet status{hint}")
     return exit_codes.ERROR if failed else exit_codes.DONE
 
 
 def _told(plans: Sequence[Unapproved]) -> Iterator[str]:
-    """Yield what an approval of these plans lets happen, and when."""
+    """Yield the lines that summarize each group of plans and when it would run."""
     when = {each.plan.digest: each.when for each in plans}
     width = min(shutil.get_terminal_size().columns, WIDTH)
     for group in groups([each.plan for each in plans]):
@@ -110,19 +108,21 @@ def _told(plans: Sequence[Unapproved]) -> Iterator[str]:
 
 
 def _times(entries: Sequence[Entry]) -> Iterator[str]:
-    """Yield when the first of them begins and the last is done, and why some never begin."""
+    """Yield the time span of the scheduled runs, and the reason for each that will never start."""
     begins = [(e.begins, e.zone) for e in entries if e.begins is not None]
     done = [(e.done, e.zone) for e in entries if e.done is not None]
     if begins and done:
         yield f"from {shown(*min(begins))} to {shown(*max(done))}"
     for entry in entries:
         if entry.begins is None:
-            yield f"{entry.cluster} never begins: {entry.why}"
+            yield f"{entry.cluster} will never start: {entry.why}"
 
 
 def _agrees(question: str) -> bool:
-    """Ask a person, and return whether they said yes. Outside of any event loop, which would keep
-    Ctrl-C from ending the question."""
+    """Prompt for confirmation and return whether the user answered yes.
+
+    Call this outside the event loop, which would prevent Ctrl-C from interrupting the prompt.
+    """
     try:
         return input(question).strip().lower() in ("y", "yes")
     except EOFError:

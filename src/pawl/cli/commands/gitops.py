@@ -1,4 +1,4 @@
-"""`pawl gitops`: upgrades by pull request, from any CI."""
+"""`pawl gitops`: upgrade clusters through pull requests, from any CI system."""
 
 from __future__ import annotations
 
@@ -29,38 +29,38 @@ from pawl.model.errors import ConfigError, Refused
 from pawl.report import proposal
 from pawl.rules import predict
 
-Environment = Annotated[Path, Parameter(help="Folder of the environment, with its pawl.yaml.")]
+Environment = Annotated[Path, Parameter(help="The environment's directory, with its pawl.yaml.")]
 
 app = App(
     name="gitops",
     help=(
-        "Upgrade by pull request: one changed line is reviewed with its plan, merged, and rolled. "
-        "For any CI; no server, no webhook.\n\n"
-        "An environment is a folder with a pawl.yaml and a file of versions."
+        "Upgrade through pull requests: change a version, review the plan, and merge to apply it. "
+        "Works with any CI system and needs no server or webhook.\n\n"
+        "An environment is a directory with a pawl.yaml and a versions file."
     ),
 )
 
 
 @app.command
 async def plan(environment: Environment, /) -> int:
-    """Print what a merge will do, as Markdown for the pull request. Nothing is changed.
+    """Print the upgrade plan for a pull request as Markdown, without changing anything.
 
-    Exit codes: 0 it may be merged, 2 it must not be, 3 something could not be read.
+    Exit codes: 0 safe to merge, 2 must not be merged, 3 some data could not be read.
 
     For example:
 
         pawl gitops plan envs/prod > comment.md
     """
     async with wiring.open_session(_config(environment)) as session:
-        declared, folder = session.infrastructure, _folder(environment)
+        terraform, folder = session.infrastructure, _folder(environment)
         repository = session.repository if origin(session.repository, folder) else None
-        found = await propose(session, _name(environment), declared, repository)
-        more = (declared.directory, *declared.modules()) if declared else ()
-        found = replace(found, commit=origin(session.repository, folder, *more))
-    print(proposal.text(found))
-    if found.touched:
+        preview = await propose(session, _name(environment), terraform, repository)
+        terraform_dirs = (terraform.directory, *terraform.modules()) if terraform else ()
+        preview = replace(preview, commit=origin(session.repository, folder, *terraform_dirs))
+    print(proposal.text(preview))
+    if preview.touched:
         return exit_codes.REFUSED
-    return refusal_code(Refused(found.refused)) if found.refused else exit_codes.DONE
+    return refusal_code(Refused(preview.refused)) if preview.refused else exit_codes.DONE
 
 
 @app.command
@@ -70,13 +70,13 @@ async def apply(
     *,
     branch: str = "main",
     again: Annotated[bool, SWITCH] = False,
-    probe: Annotated[bool, Parameter(help="As in `pawl run`.")] = True,
+    probe: Annotated[bool, Parameter(help="Measure the user impact, as in `pawl run`.")] = True,
     output: Annotated[Live, OUTPUT] = "table",
 ) -> int:
-    """Run what was merged to the protected branch. The merge is the approval.
+    """Upgrade to the versions merged to the protected branch. The merge counts as the approval.
 
-    A job that was killed is started again: it goes on where the cluster stands. Exit codes as those
-    of `pawl run`.
+    If the CI job is killed, restart it; it continues from the cluster's current state. The exit
+    codes are the same as for `pawl run`.
 
     For example:
 
@@ -87,7 +87,7 @@ async def apply(
     branch
         The protected branch. Set it in the CI job; pawl.yaml cannot override it.
     again
-        Also where somebody has ended the run of this merge, taken it back, or upgraded further.
+        Apply the merge even if its run was aborted or rolled back, or the cluster is now newer.
     """
     async with wiring.open_session(_config(environment)) as session:
         apply = partial(
@@ -107,24 +107,24 @@ async def apply(
             session, RunScreen(output), phase, lambda p: apply(progress=p)
         )
     if result is None:
-        print(f"{_name(environment)} runs these versions already", file=sys.stderr)
+        print(f"{_name(environment)} already runs these versions", file=sys.stderr)
         return exit_codes.DONE
     return exit_code(result)
 
 
 @app.command(name="promote")
 async def promote_(
-    source: Annotated[Path, Parameter(help="Environment in which the versions were proven.")],
-    to: Annotated[Path, Parameter(help="The next one.")],
+    source: Annotated[Path, Parameter(help="The environment in which the versions were tested.")],
+    to: Annotated[Path, Parameter(help="The environment to promote them to.")],
     /,
     *,
     accept: Annotated[tuple[str, ...], Parameter(negative=())] = (),
 ) -> int:
-    """Offer the versions of one environment to the next, with the report on their run as evidence.
+    """Promote one environment's versions to the next, with the run report as evidence.
 
-    Makes a branch with one commit, touches no file here, and prints how to open the pull request.
-    Refused (exit code 2) while that run is not over, has failed, has missed a target, or was not
-    long enough ago.
+    Creates a branch with one commit, leaves the working tree unchanged, and prints how to open the
+    pull request. Refuses (exit code 2) if the run is unfinished, failed, missed a target, or has
+    not soaked long enough.
 
     For example:
 
@@ -133,76 +133,77 @@ async def promote_(
     Parameters
     ----------
     accept
-        FIGURE=WHY, repeatable: a missed target that says nothing against the versions. The commit
-        tells both.
+        FIGURE=WHY, repeatable. Accept a missed target that the new versions did not cause. The name
+        and the reason are recorded in the commit message.
     """
-    given = dict(_accepted(word) for word in accept)
-    there = load_config(_config(to), offline=True)
+    accepted = dict(_accepted(word) for word in accept)
+    target_config = load_config(_config(to), offline=True)
     async with wiring.open_session(_config(source), offline=True) as session:
-        offered = promote(
-            session, session.repository, _name(source), there.gitops, _name(to), given
+        change = promote(
+            session, session.repository, _name(source), target_config.gitops, _name(to), accepted
         )
         branch = session.config.gitops.branch
-    if offered.commit is None:
-        print(f"{_name(to)} has {bundle.told(offered.versions)} already")
+    if change.commit is None:
+        print(f"{_name(to)} already has {bundle.told(change.versions)}")
         return exit_codes.DONE
-    _how_to_open(offered, branch)
+    _how_to_open(change, branch)
     return exit_codes.DONE
 
 
 @app.command(name="revert")
 async def revert_(environment: Environment, /) -> int:
-    """Show what of the last version change can be taken back, and offer that as a commit.
+    """Show which parts of the last version change can be reverted, and commit that revert.
 
-    Git can revert any line; etcd and Kubernetes cannot go back from everywhere. Exit codes: 0 all
-    can go back, 1 some of it, 2 nothing.
+    Git can revert any line, but etcd and Kubernetes cannot always be downgraded. Exit codes:
+    0 everything can be reverted, 1 only part of it, 2 nothing.
 
     For example:
 
         pawl gitops revert envs/prod
     """
     async with wiring.open_session(_config(environment)) as session:
-        found = await revert(
+        result = await revert(
             session, session.repository, _name(environment), session.infrastructure
         )
         branch = session.config.gitops.branch
-    for product, made in found.back.items():
-        wall = duration(predict.wall_seconds(made.steps))
-        what = f"{len(made.steps)} steps, about {wall}" if len(made.steps) > 1 else "it never left"
-        print(f"{product} goes back to {found.before[product]}: {what}")
-    for product, reasons in found.kept.items():
-        print(f"{product} cannot go back to {found.before[product]}:")
+    for product, downgrade in result.back.items():
+        wall = duration(predict.wall_seconds(downgrade.steps))
+        steps = len(downgrade.steps)
+        summary = f"{steps} steps, about {wall}" if steps > 1 else "it still runs that version"
+        print(f"{product} can be reverted to {result.before[product]}: {summary}")
+    for product, reasons in result.kept.items():
+        print(f"{product} cannot be reverted to {result.before[product]}:")
         for reason in reasons:
             print(f"  - {reason}")
-    if found.offered is None:
-        print("Nothing can be reverted; `pawl rollback` names the ways that are open.")
+    if result.offered is None:
+        print("Nothing can be reverted; `pawl rollback` lists the available rollback paths.")
         return exit_codes.REFUSED
-    _how_to_open(found.offered, branch)
-    return exit_codes.FINDINGS if found.kept else exit_codes.DONE
+    _how_to_open(result.offered, branch)
+    return exit_codes.FINDINGS if result.kept else exit_codes.DONE
 
 
 def _accepted(word: str) -> tuple[str, str]:
     name, _, why = word.partition("=")
     if not why.strip():
-        raise ConfigError("pawl gitops promote", [f"--accept {word}: write FIGURE=WHY"])
+        raise ConfigError("pawl gitops promote", [f"--accept {word}: expected FIGURE=WHY"])
     return name, why
 
 
 def _config(environment: Path) -> Path:
-    """Return the environment's pawl.yaml, which the next commands are to name."""
+    """Return the path of an environment's pawl.yaml, and remember it for suggested commands."""
     file = environment if environment.is_file() else environment / "pawl.yaml"
     suggested.remember({"--config": str(file)})
     return file
 
 
 def _folder(environment: Path) -> Path:
-    """Return the folder that holds all of the environment, also where its pawl.yaml was named."""
+    """Return an environment's directory, given either that directory or its pawl.yaml."""
     named = environment.resolve()
     return named if named.is_dir() else named.parent
 
 
 def _name(environment: Path) -> str:
-    """Return what the environment is called: its folder."""
+    """Return an environment's name, which is the name of its directory."""
     return _folder(environment).name
 
 

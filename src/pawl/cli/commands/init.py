@@ -1,4 +1,4 @@
-"""`pawl init`: a first pawl.yaml, from what the cluster tells or from a list of hosts."""
+"""`pawl init`: generate a pawl.yaml by inspecting a cluster, or from a list of hosts."""
 
 from __future__ import annotations
 
@@ -43,15 +43,15 @@ def init(
     cluster: str = "",
     force: Annotated[bool, SWITCH] = False,
 ) -> int:
-    """Write pawl.yaml from what the cluster tells over its API and SSH; say what was assumed.
+    """Generate a pawl.yaml by inspecting the cluster over its API and SSH, and list assumptions.
 
-    The cluster is only read. etcd's client certificate is copied from a control plane into pki/
-    beside pawl.yaml, which its owner alone may read. A cluster that another tool upgrades is
-    refused, with exit code 2 and the name of the tool.
+    The cluster is not changed. The etcd client certificate is copied from a control plane node to
+    pki/ next to pawl.yaml, readable only by you. If another tool manages the cluster, the command
+    names that tool and exits with code 2.
 
-    With a list of hosts it asks no cluster, and writes a draft with TODOs instead. The list has one
-    host a line: name,address,role+role[,pool]. Roles are etcd, control-plane, worker and
-    load-balancer.
+    If you pass a list of hosts, the cluster is not contacted and the result is a draft with TODOs.
+    The list has one host per line: name,address,role+role[,pool]. The roles are etcd,
+    control-plane, worker and load-balancer.
 
     For example:
 
@@ -64,56 +64,62 @@ def init(
     Parameters
     ----------
     hosts
-        A list of hosts; "-" reads it from standard input. Without it the cluster is asked.
+        A file that lists the hosts, or "-" for standard input. By default, hosts are discovered.
     kubeconfig
-        Default $KUBECONFIG, else ~/.kube/config.
+        The cluster's kubeconfig. Defaults to $KUBECONFIG, then ~/.kube/config.
     inventory
-        An Ansible inventory, such as kubespray's: user, port, key and jump host come from it, where
-        they are not given here. Where it names no user, you are it, as for Ansible.
+        An Ansible inventory, such as kubespray's, that supplies the default SSH user, port, key and
+        jump host. If it sets no user, the current user is used, as in Ansible.
     ssh_user
-        Who logs in to the hosts; anybody but root needs sudo without a password. Default root.
+        The SSH user. Defaults to root; any other user needs passwordless sudo.
     ssh_key
-        Private key without a passphrase; default the first of ~/.ssh/id_ed25519, id_ecdsa, id_rsa.
+        A private key without a passphrase. Defaults to the first of ~/.ssh/id_ed25519, id_ecdsa and
+        id_rsa that exists.
     ssh_port
-        Of sshd, on all hosts. Default 22.
+        The SSH port of all hosts. Defaults to 22.
     ssh_agent
-        Ask the SSH agent for keys.
+        Use the keys in the SSH agent.
     ssh_config
-        OpenSSH's configuration, such as ~/.ssh/config.
+        An OpenSSH configuration file, such as ~/.ssh/config.
     known_hosts
-        Where the hosts' keys are. No other is accepted.
+        The file with the trusted SSH host keys. Unknown keys are rejected.
     jump
-        Reach the hosts through this one: user@host:port.
+        The SSH jump host, as user@host:port.
     load_balancer
-        NAME=ADDRESS of the HAProxy before the API servers, where it has another address for SSH.
+        NAME=ADDRESS of the HAProxy host in front of the API servers, if its SSH address differs
+        from the API endpoint.
     output
-        Where to write; "-" is standard output, and then no certificate is kept.
+        The file to write, or "-" for standard output, in which case no certificate is saved.
     cluster
-        The cluster's name; default the kubeconfig's, which kubeadm calls `kubernetes`.
+        The cluster's name. Defaults to its name in the kubeconfig (`kubernetes` with kubeadm).
     force
         Overwrite an existing file.
     """
     source = kubeconfig or _usual()
     if not source.exists():
-        raise ConfigError(str(source), ["no kubeconfig is there; name yours: --kubeconfig FILE"])
-    printed = str(output) == "-"
-    if not printed and output.exists() and not force:
-        raise ConfigError(str(output), ["is there already; give --force to overwrite it"])
+        raise ConfigError(str(source), ["kubeconfig not found; pass yours with --kubeconfig FILE"])
+    to_stdout = str(output) == "-"
+    if not to_stdout and output.exists() and not force:
+        raise ConfigError(str(output), ["already exists; pass --force to overwrite it"])
     if not output.parent.is_dir():
-        raise ConfigError(str(output), [f"there is no directory {output.parent}; make it first"])
+        raise ConfigError(str(output), [f"there is no directory {output.parent}; create it first"])
     if hosts is not None:
         return _write(output, _listed(hosts, source, cluster))
-    base = Path.cwd() if printed else output.parent.resolve()
-    outside = ""
+    base = Path.cwd() if to_stdout else output.parent.resolve()
+    jump_candidate = ""
     if inventory is not None:
         given = login.Login(user=ssh_user, port=ssh_port or 0, jump=jump, key=str(ssh_key or ""))
-        told = login.of(inventory, given, config=ssh_config is not None, agent=ssh_agent)
-        for file in told.encrypted:
+        resolved_login = login.of(inventory, given, config=ssh_config is not None, agent=ssh_agent)
+        for file in resolved_login.encrypted:
             print(f"warning: {file} is encrypted; its variables are ignored.", file=sys.stderr)
-        ssh_user, ssh_port, jump = told.user or user(), told.port, told.jump
-        if told.key and not (ssh_agent or ssh_config):
-            ssh_key = ssh_key or Path(told.key)
-        outside = told.outside if not jump else ""
+        ssh_user, ssh_port, jump = (
+            resolved_login.user or user(),
+            resolved_login.port,
+            resolved_login.jump,
+        )
+        if resolved_login.key and not (ssh_agent or ssh_config):
+            ssh_key = ssh_key or Path(resolved_login.key)
+        jump_candidate = resolved_login.outside if not jump else ""
     ssh = {
         "user": ssh_user or "root",
         "port": ssh_port or 22,
@@ -127,11 +133,11 @@ def init(
     try:
         return _ask(source, ssh, base, output, cluster, _balancer(load_balancer), force=force)
     except Unreachable as error:
-        if not outside:
+        if not jump_candidate:
             raise
         raise Unreachable(
-            f"{error}. The inventory has other addresses than the cluster: --jump {outside} may "
-            "lead to these"
+            f"{error}. The inventory uses different addresses than the cluster; try "
+            f"--jump {jump_candidate} to reach the cluster's addresses"
         ) from error
 
 
@@ -145,7 +151,7 @@ def _ask(
     *,
     force: bool,
 ) -> int:
-    """Write pawl.yaml and etcd's client certificate from what the cluster tells."""
+    """Inspect the cluster, then write pawl.yaml and the etcd client certificate."""
     import anyio
 
     from pawl.app.discovery.read import discover
@@ -155,48 +161,50 @@ def _ask(
     used = {k: v for k, v in login.items() if k != "known_hosts" or Path(v).exists()}
     if problems := local_checks.problems_of({"ssh": used, "api": api}, base):
         raise ConfigError("pawl init", problems)
-    told = msgspec.convert(login, SshConfig)
-    found = anyio.run(discover, kubeconfig, told, cluster, balancer)
-    config, notes = found.draft.config, found.draft.notes
-    if found.forward:
+    ssh_settings = msgspec.convert(login, SshConfig)
+    discovery = anyio.run(discover, kubeconfig, ssh_settings, cluster, balancer)
+    config, notes = discovery.draft.config, discovery.draft.notes
+    if discovery.forward:
         ssh["forward"] = True
-        notes = (*notes, "etcd or the API is closed to this machine: both are reached by SSH")
+        notes = (*notes, "etcd or the API is not directly reachable, so both are tunneled over SSH")
     data = {"cluster": config["cluster"], "hosts": config["hosts"], "ssh": ssh, **config}
     data |= {"api": {**config["api"], **api}, "backup": {"directory": "backups"}}
     written = draft.text_of(data, notes)
     if str(output) == "-":
         print(written, end="")
-        print("pawl: etcd's client certificate was not kept: give a file with -o", file=sys.stderr)
+        print("pawl: the etcd client certificate was not saved; pass -o FILE", file=sys.stderr)
         return 0
-    for path, text in certificate(base, config["etcd"], found.credentials, force=force).items():
+    for path, text in certificate(base, config["etcd"], discovery.credentials, force=force).items():
         path.parent.mkdir(mode=0o700, exist_ok=True)
         write_atomic(path, text.encode())
     write_atomic(output, written.encode(), 0o644)
     _named(output)
     _tell(output, config, notes)
     load_config(output)
-    print("next: `pawl status`, and `pawl plan --to MINOR`; both only read")
+    print("next: `pawl status`, then `pawl plan --to MINOR`; both are read-only")
     return 0
 
 
 def certificate(
     base: Path, etcd: Mapping[str, str], credentials: Sequence[str], *, force: bool = False
 ) -> dict[Path, str]:
-    """Return the files of etcd's client certificate, and what is to stand in them.
+    """Return the contents of the etcd CA, client certificate and key files, keyed by path.
 
-    Raises ConfigError where they hold something else, unless `force` is given."""
+    Raises:
+        ConfigError: A file already exists with different contents, and `force` is not set.
+    """
     names = ("ca", "cert", "key")
     files = {base / etcd[name]: text for name, text in zip(names, credentials, strict=True)}
-    other = [f for f, text in files.items() if f.exists() and f.read_text() != text]
-    if other and not force:
-        why = "is there already, and may be another cluster's"
-        how = "write to a directory of its own, or give --force"
-        raise ConfigError("pawl init", [f"{file}: {why}; {how}" for file in other])
+    conflicts = [f for f, text in files.items() if f.exists() and f.read_text() != text]
+    if conflicts and not force:
+        problem = "already exists and may belong to another cluster"
+        fix = "write to a separate directory, or pass --force"
+        raise ConfigError("pawl init", [f"{file}: {problem}; {fix}" for file in conflicts])
     return files
 
 
 def _write(output: Path, written: str) -> int:
-    """Write the draft from a list of hosts."""
+    """Write or print a draft pawl.yaml that was generated from a list of hosts."""
     if str(output) == "-":
         print(written, end="")
         return 0
@@ -207,32 +215,32 @@ def _write(output: Path, written: str) -> int:
 
 
 def _named(output: Path) -> None:
-    """Have the next commands name this file where they would not find it by themselves."""
+    """Add `--config` to suggested commands if pawl.yaml was not written to the default path."""
     if output.absolute() != Path("pawl.yaml").absolute():
         suggested.remember({"--config": str(output)})
 
 
 def _tell(output: Path, config: dict[str, Any], notes: Sequence[str]) -> None:
-    """Print what was written, and what was assumed."""
+    """Print a summary of the generated pawl.yaml and the assumptions behind it."""
     roles = Counter("+".join(h["roles"]) for h in config["hosts"])
     counted = ", ".join(f"{number} {role}" for role, number in roles.items())
     print(f"wrote {output}: cluster {config['cluster']} with {counted}")
     layout = config.get("layout", {})
     if layout.get("kind") == "kubeadm":
-        print("its components run as kubeadm lays them out: static pods, a kubelet from a package")
+        print("its components use the kubeadm layout: static pods and a kubelet from a package")
         for component, program in layout.get("programs", {}).items():
-            print(f"but {component} as a unit that starts {program['file']}")
+            print(f"except {component}, which is a systemd unit that starts {program['file']}")
     else:
         print("its components run as systemd units")
     if balancer := config.get("load_balancer", {}).get("host"):
-        print(f"HAProxy on {balancer} takes API servers out of use before they stop")
-    print(f"kept etcd's client certificate in {output.parent / 'pki'}, for its owner alone to read")
+        print(f"API servers will be drained from HAProxy on {balancer} before they stop")
+    print(f"saved the etcd client certificate in {output.parent / 'pki'}, readable only by you")
     for note in notes:
         print(f"- {note}")
 
 
 def _listed(hosts: Path, kubeconfig: Path, cluster: str) -> str:
-    """Return a draft for a list of hosts, which asks nobody."""
+    """Return a draft pawl.yaml for a list of hosts, without contacting the cluster."""
     try:
         data = sys.stdin.buffer.read() if str(hosts) == "-" else hosts.read_bytes()
     except OSError as error:
@@ -244,35 +252,36 @@ def _listed(hosts: Path, kubeconfig: Path, cluster: str) -> str:
 
 
 def _usual() -> Path:
-    """Return the kubeconfig that kubectl would take. Raises ConfigError where it merges several."""
+    """Return the kubeconfig that kubectl would use. Raises ConfigError if it would merge
+    several."""
     named = [n for n in os.environ.get("KUBECONFIG", "").split(os.pathsep) if n]
     files = list(dict.fromkeys(Path(name).expanduser() for name in named or ["~/.kube/config"]))
-    there = [file for file in files if file.is_file()] or files[:1]
-    if len(there) > 1:
+    existing = [file for file in files if file.is_file()] or files[:1]
+    if len(existing) > 1:
         raise ConfigError(
             "$KUBECONFIG",
             [
-                "names several files, and pawl reads one: `kubectl config view --flatten --minify "
-                ">admin.conf`, then `pawl init --kubeconfig admin.conf`"
+                "lists several files, but pawl reads only one. Run `kubectl config view --flatten "
+                "--minify >admin.conf`, then `pawl init --kubeconfig admin.conf`"
             ],
         )
-    return there[0]
+    return existing[0]
 
 
 def _key(given: Path | None, base: Path, optional: bool) -> str:
-    """Return the setting `key`; "" where another way to log in was asked for."""
+    """Return the value for `ssh.key`, or "" if an SSH agent or SSH config file is used instead."""
     if given is None and optional:
         return ""
-    usual = (Path("~/.ssh", name) for name in KEYS)
-    key = given or next((key for key in usual if key.expanduser().is_file()), None)
+    candidates = (Path("~/.ssh", name) for name in KEYS)
+    key = given or next((key for key in candidates if key.expanduser().is_file()), None)
     if key is None:
-        why = f"~/.ssh has none of {', '.join(KEYS)}: name your key, --ssh-key FILE, or --ssh-agent"
+        why = f"~/.ssh has none of {', '.join(KEYS)}; pass --ssh-key FILE or --ssh-agent"
         raise ConfigError("pawl init", [why])
     return _shown(key, base)
 
 
 def _shown(path: Path, base: Path) -> str:
-    """Return a path as pawl.yaml has it: relative where it lies beside it, else from the home."""
+    """Format a path for pawl.yaml: relative to `base` or to `~` if possible, otherwise absolute."""
     full = path.expanduser().absolute()
     if full.is_relative_to(base):
         return str(full.relative_to(base))
@@ -286,7 +295,7 @@ def _absolute(ssh: dict[str, Any], base: Path) -> dict[str, str]:
 
 
 def _balancer(given: str) -> tuple[str, str] | None:
-    """Return the name and the address of --load-balancer."""
+    """Parse the value of --load-balancer into a name and an address."""
     name, _, address = given.partition("=")
     if given and not (name and address):
         raise ConfigError("--load-balancer", [f"`{given}` is not NAME=ADDRESS"])

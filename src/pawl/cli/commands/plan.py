@@ -1,4 +1,4 @@
-"""`pawl plan`: print the plan, or every reason why there is none."""
+"""`pawl plan`: print an upgrade plan, or every reason why the upgrade is refused."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 Output = Literal["text", "table", "json", "yaml"]
 
 NOT_READ = {f"PAWL-{c}" for c in ("H001", "H002", "U012", "W000", "S000", "A000", "K002", "K003")}
-"""Findings that say that something could not be read."""
+"""Codes of the findings that report a data source that could not be read."""
 
 
 def shown(plan: Plan, output: Output) -> str:
@@ -74,7 +74,7 @@ def _print(text: str, *, colours: bool) -> None:
 
 
 async def _planned(given: Path | None, goal: Goal, without: list[str], by: str) -> tuple[Plan, str]:
-    """Return the plan, and what to do with it next."""
+    """Create a plan for the live cluster, and return it with a hint for the next command."""
     from pawl.app.fleet.launch import at_work
     from pawl.app.orders import sign
     from pawl.app.output.artifact_progress import ProgressLines
@@ -91,30 +91,30 @@ async def _planned(given: Path | None, goal: Goal, without: list[str], by: str) 
                 if progress.passing:
                     lines(progress)
 
-            made = await plan(session, goal, without=without, report=report)
-        sign(session, made, by=by or who())
-        return made, f"Approve it with: pawl approve {made.digest[:12]}"
+            new_plan = await plan(session, goal, without=without, report=report)
+        sign(session, new_plan, by=by or who())
+        return new_plan, f"Approve it with: pawl approve {new_plan.digest[:12]}"
 
 
 async def _reviewed(given: Path | None, goal: Goal, saved: Path) -> tuple[Plan, str]:
-    """Make the plan from a saved state, which needs no credentials."""
+    """Create a review-only plan from a saved cluster state, which needs no credentials."""
     from pawl.adapters.config import find_config, load_config
     from pawl.app.plan import plan_for_state
     from pawl.cli.facts import state_for
 
     config = load_config(find_config(given), offline=True)
     state = state_for(config, saved)
-    made = await plan_for_state(config, state, goal)
-    then = time.strftime("%Y-%m-%d %H:%M", time.gmtime(state.taken_at))
-    return made, (
-        f"For the cluster as it was on {then} UTC, and for a review alone: make the plan that is "
-        "to run without --from-state."
+    new_plan = await plan_for_state(config, state, goal)
+    observed_at = time.strftime("%Y-%m-%d %H:%M", time.gmtime(state.taken_at))
+    return new_plan, (
+        f"This plan is for review only and reflects the cluster as of {observed_at} UTC. To "
+        "create a plan that you can run, omit --from-state."
     )
 
 
 def plan(
     *,
-    to: Annotated[str, Parameter(help="Kubernetes minor or release: 1.37 or 1.37.0.")] = "",
+    to: Annotated[str, Parameter(help="Target Kubernetes minor or release: 1.37 or 1.37.0.")] = "",
     etcd: Annotated[
         str,
         Parameter(
@@ -125,16 +125,16 @@ def plan(
     strategy: Annotated[
         list[str] | None,
         Parameter(
-            help="PART=HOW, repeatable. PART: etcd, control-plane or nodes. HOW: in-place "
-            "(default) or replace, by new machines.",
+            help="PART=HOW, repeatable. PART is etcd, control-plane or nodes. HOW is in-place "
+            "(the default) or replace, which creates new machines.",
             negative=(),
         ),
     ] = None,
     only: Annotated[
         list[str] | None,
-        Parameter(help="Only these parts: etcd, control-plane, nodes.", negative=()),
+        Parameter(help="Upgrade only these parts: etcd, control-plane, nodes.", negative=()),
     ] = None,
-    pool: Annotated[str, Parameter(help="Only the nodes of this pool.")] = "",
+    pool: Annotated[str, Parameter(help="Upgrade only the nodes in this pool.")] = "",
     single_step: Annotated[
         bool, Parameter(help="Use a canary API server instead of emulation.", negative=())
     ] = False,
@@ -142,32 +142,34 @@ def plan(
         bool, Parameter(help="Plan a minor that the release data does not cover.", negative=())
     ] = False,
     release: Annotated[
-        list[str] | None, Parameter(help="Exact release of a minor: 1.37=1.37.3.", negative=())
+        list[str] | None, Parameter(help="Pin a minor to a release: 1.37=1.37.3.", negative=())
     ] = None,
-    scan: Annotated[bool, Parameter(help="Scan the API's objects for what goes away.")] = True,
-    hosts: Annotated[bool, Parameter(help="Read what the hosts have in use.")] = True,
-    binaries: Annotated[bool, Parameter(help="Ask the target's binaries on this machine.")] = True,
-    changelog: Annotated[bool, Parameter(help="Judge the urgent release notes.")] = True,
-    inventory: Annotated[bool, Parameter(help="Judge the add-ons for each hop.")] = True,
+    scan: Annotated[bool, Parameter(help="Scan API objects for removed APIs and fields.")] = True,
+    hosts: Annotated[
+        bool, Parameter(help="Check the flags and features used on the hosts.")
+    ] = True,
+    binaries: Annotated[bool, Parameter(help="Test the target binaries on this machine.")] = True,
+    changelog: Annotated[bool, Parameter(help="Check the urgent release notes.")] = True,
+    inventory: Annotated[bool, Parameter(help="Check add-on compatibility for each hop.")] = True,
     from_state: Annotated[
-        Path | None, Parameter(help="Plan for a saved `pawl status -o json`, offline.")
+        Path | None, Parameter(help="Plan offline from the saved output of `pawl status -o json`.")
     ] = None,
     by: Annotated[
-        str, Parameter(help="Who makes it, as the page knows them; else this shell's user.")
+        str, Parameter(help="The author's user name in the web UI. Defaults to the current user.")
     ] = "",
-    out: Annotated[Path | None, Parameter(help="Also write the plan's JSON here.")] = None,
+    out: Annotated[Path | None, Parameter(help="Also write the plan to this file as JSON.")] = None,
     output: Annotated[Output, OUTPUT] = "text",
     config: ConfigFile = None,
 ) -> int:
-    """Compute a plan: every step with its reason, risk, time, and the way back that is open.
+    """Create an upgrade plan that lists each step with its reason, risk, time and rollback path.
 
-    Nothing is changed. The plan is kept, and `pawl approve` names it by its digest. Where the
-    cluster cannot be upgraded safely there is no plan, but every reason with its remedy (exit code
-    2, or 3 when the only reason is that something could not be read).
+    The cluster is not changed. The plan is saved, and you approve it by its digest with
+    `pawl approve`. If the cluster cannot be upgraded safely, pawl lists every reason with its fix
+    instead (exit code 2, or 3 if the only reason is that some data could not be read).
 
-    pawl first looks for what the upgrade would break: on the hosts, in the API, in the release
-    notes, among the add-ons, and by asking the new binaries. --no-scan and the like leave a check
-    out, and the plan says so.
+    pawl first checks what the upgrade would break by examining the hosts, the API objects, the
+    release notes, the add-ons and the new binaries. Options such as --no-scan skip a check, which
+    is recorded in the plan.
 
     For example:
 
@@ -176,19 +178,19 @@ def plan(
         pawl plan --etcd 3.5 --only etcd                # an online downgrade
         pawl plan --to 1.37 --only nodes --pool default
         pawl plan --to 1.37 --from-state status.json    # offline, for a review
-        pawl plan --to 1.37 --no-scan                   # leaves a check out
+        pawl plan --to 1.37 --no-scan                   # skips a check
     """
     from pawl.cli.goal import goal
 
-    looks = {
+    checks = {
         "scan": scan,
         "hosts": hosts,
         "binaries": binaries,
         "changelog": changelog,
         "inventory": inventory,
     }
-    without = [what for what, wanted in looks.items() if not wanted]
-    wanted = goal(
+    without = [name for name, enabled in checks.items() if not enabled]
+    requested = goal(
         to=to,
         etcd=etcd,
         strategy=strategy or (),
@@ -201,21 +203,21 @@ def plan(
 
     try:
         if from_state is None:
-            made, following = anyio.run(_planned, config, wanted, without, by)
+            new_plan, next_hint = anyio.run(_planned, config, requested, without, by)
         else:
-            made, following = anyio.run(_reviewed, config, wanted, from_state)
+            new_plan, next_hint = anyio.run(_reviewed, config, requested, from_state)
         if out is not None:
-            write_atomic(out, encode(made))
+            write_atomic(out, encode(new_plan))
     except Refused as refused:
         return _refused(refused, output)
     except OSError as error:
         raise PawlError(f"{out or from_state}: {error.strerror}") from error
-    if len(made.steps) <= 1 and output in ("text", "table"):
-        print(f"Nothing to do, the cluster is at the target already: {render.what(made)}.")
+    if len(new_plan.steps) <= 1 and output in ("text", "table"):
+        print(f"Nothing to do, the cluster is already at the target: {render.what(new_plan)}.")
         return 0
-    _print(shown(made, output), colours=output in ("text", "table") and sys.stdout.isatty())
+    _print(shown(new_plan, output), colours=output in ("text", "table") and sys.stdout.isatty())
     if output in ("text", "table"):
-        print(following)
+        print(next_hint)
     return 0
 
 
@@ -223,10 +225,10 @@ def _refused(refused: Refused, output: Output) -> int:
     if output in ("json", "yaml"):
         print(json.dumps({"refused": list(refused.reasons)}, indent=2))
     else:
-        print("Refused; nothing was touched. All reasons:", file=sys.stderr)
-        told = similar_findings.reasons(refused.reasons)
-        for reason in told:
+        print("Refused; nothing was changed. Reasons:", file=sys.stderr)
+        merged = similar_findings.reasons(refused.reasons)
+        for reason in merged:
             print(f"  - {reason}", file=sys.stderr)
-        if len(told) < len(refused.reasons):
-            print("Every object by its name: the same command with -o json.", file=sys.stderr)
+        if len(merged) < len(refused.reasons):
+            print("To list every affected object, add -o json.", file=sys.stderr)
     return refusal_code(refused)

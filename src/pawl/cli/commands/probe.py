@@ -1,4 +1,4 @@
-"""`pawl probe`: the prober by hand. `pawl run` starts and stops it by itself."""
+"""`pawl probe`: control the prober manually. `pawl run` starts and stops it automatically."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from pawl.report.measured import EtcdFigures, measure
 app = App(
     name="probe",
     help=(
-        "Send small requests as users do, and record what fails or is slow.\n\n"
-        "`pawl run` starts this prober and ends it; these commands do so by hand."
+        "Send small synthetic requests to the cluster, and record failures and latency.\n\n"
+        "`pawl run` starts and stops the prober automatically. These commands control it manually."
     ),
 )
 
 
 def _cluster(given: Path | None) -> tuple[Config, Path]:
-    """Return the cluster of a pawl.yaml, and where its prober writes."""
+    """Load pawl.yaml and return it with the directory for the prober's records."""
     config = load_config(find_config(given), offline=True)
     return config, process.directory(Path(config.state))
 
@@ -38,11 +38,11 @@ def _cluster(given: Path | None) -> tuple[Config, Path]:
 def start(
     *,
     max_hours: Annotated[
-        float | None, Parameter(help="It ends by itself after this; default probes.max_hours.")
+        float | None, Parameter(help="Stop after this many hours. Defaults to probes.max_hours.")
     ] = None,
     config: ConfigFile = None,
 ) -> int:
-    """Start the prober in the background, unless it runs already.
+    """Start the prober in the background, unless it is already running.
 
     For example:
 
@@ -50,22 +50,22 @@ def start(
     """
     if max_hours is not None and not max_hours > 0:
         raise ConfigError(
-            "--max-hours", [f"{max_hours:g} is not greater than 0; leave it out for the default"]
+            "--max-hours", [f"{max_hours:g} is not greater than 0; omit it to use the default"]
         )
-    load_config(find_config(config))  # credentials are told here, not by the prober's log
+    load_config(find_config(config))  # report credential errors here, not in the prober's log
     cluster, out_dir = _cluster(config)
     adopted = process.running(out_dir)
     handle = adopted or process.start(cluster, out_dir, max_hours)
-    verb = "runs already" if adopted else "measures"
-    print(f"The prober {verb}: process {handle.pid}, evidence in {handle.path}")
+    verb = "is already running" if adopted else "has started"
+    print(f"The prober {verb}: process {handle.pid}, records in {handle.path}")
     return 0
 
 
 @app.command
 def stop(*, config: ConfigFile = None) -> int:
-    """End the prober. It first reads back every etcd write that was acknowledged.
+    """Stop the prober, after it has read back every etcd write that was acknowledged.
 
-    Exit codes: 1 when none runs, 3 when it still reads back, and then ends by itself.
+    Exit codes: 1 the prober is not running, 3 it is still reading and will exit when it is done.
 
     For example:
 
@@ -74,19 +74,19 @@ def stop(*, config: ConfigFile = None) -> int:
     _, out_dir = _cluster(config)
     handle = process.running(out_dir)
     if handle is None:
-        print("No prober runs.")
+        print("The prober is not running.")
         return exit_codes.FINDINGS
-    print("Stopping; it reads back what was acknowledged ...", flush=True)
+    print("Stopping; verifying the acknowledged etcd writes ...", flush=True)
     if not process.stop(handle):
-        print(f"Process {handle.pid} still reads back; it ends by itself.")
+        print(f"Process {handle.pid} is still verifying writes and will exit when it is done.")
         return exit_codes.INCOMPLETE
-    print(f"Evidence: {handle.path}")
+    print(f"Records: {handle.path}")
     return 0
 
 
 @app.command
 def status(*, output: Output = "table", config: ConfigFile = None) -> int:
-    """Show whether the prober runs and what it has seen. Exit code 1 if it does not run.
+    """Show the prober's status and measurements. The exit code is 1 if it is not running.
 
     For example:
 
@@ -96,17 +96,20 @@ def status(*, output: Output = "table", config: ConfigFile = None) -> int:
     handle = process.running(out_dir)
     if handle is None:
         if output == "table":
-            print("No prober runs.")
+            print("The prober is not running.")
         else:
             _show({"running": False}, output)
         return exit_codes.FINDINGS
     with handle.path.open("rb") as lines:
         records = evidence.parse(lines)
         first = next(records, evidence.Unreadable(at=time.time()))
-        now = max(time.time(), first.at)  # somebody may have set the clock back
-        seen = measure(chain([first], records), first.at, now)
-    assert seen is not None  # the first one is in it
-    etcd, lanes = seen.etcd or EtcdFigures(), [lane for lane in seen.lanes if lane.requests]
+        now = max(time.time(), first.at)  # the clock may have been set back
+        measurements = measure(chain([first], records), first.at, now)
+    assert measurements is not None  # there is at least one record
+    etcd, lanes = (
+        measurements.etcd or EtcdFigures(),
+        [lane for lane in measurements.lanes if lane.requests],
+    )
     facts = {
         "running": True,
         "pid": handle.pid,
@@ -117,9 +120,9 @@ def status(*, output: Output = "table", config: ConfigFile = None) -> int:
         "requests_slowest_ms": max((lane.worst_ms or 0.0 for lane in lanes), default=None),
         "etcd_writes": etcd.acked + etcd.failed,
         "etcd_writes_failed": etcd.failed,
-        "watch_events_missed": seen.watch.missed if seen.watch else None,
-        "cpu_share": seen.cpu_share,
-        "unreadable_lines": seen.unreadable_lines,
+        "watch_events_missed": measurements.watch.missed if measurements.watch else None,
+        "cpu_share": measurements.cpu_share,
+        "unreadable_lines": measurements.unreadable_lines,
     }
     _show(facts, output)
     return 0

@@ -1,4 +1,4 @@
-"""`pawl report`: what a run did and what its users felt."""
+"""`pawl report`: report on a run and its user impact."""
 
 from __future__ import annotations
 
@@ -25,46 +25,46 @@ def report(
     out: Path | None = None,
     config: ConfigFile = None,
 ) -> int:
-    """Prove what a run did: steps, versions, what users felt, what was given back.
+    """Report on a run: its steps, versions, user impact and reverted temporary changes.
 
-    Exit codes: 0 proved, 1 the run has failed or a figure missed its target, 3 something was not
-    measured, a gate failed, or the run is not over.
+    Exit codes: 0 success, 1 the run failed or a metric missed its target, 3 something was not
+    measured, a metric check failed, or the run is unfinished.
 
     For example:
 
-        pawl report                      # the newest run, as Markdown
+        pawl report                      # the latest run, as Markdown
         pawl report 20261124-002530-4f2a91 -o json
-        pawl report -o svg > run.svg     # the timeline alone, for a pull request
+        pawl report -o svg > run.svg     # only the timeline, for a pull request
         pawl report --out report/        # report.md, .json, .html and .svg
 
     Parameters
     ----------
     run
-        Id of the run (`pawl runs`); the newest without it.
+        The ID of the run (see `pawl runs`). Defaults to the latest run.
     out
-        Directory for report.md, .json, .html and .svg, instead of the terminal.
+        Write report.md, .json, .html and .svg to this directory instead of printing the report.
     """
 
     async def load() -> Report:
         async with wiring.open_session(config, offline=True) as session:
             return report_on(session, run)
 
-    made = anyio.run(load)
+    run_report = anyio.run(load)
     if out is None and output == "yaml":
-        print(document(made, "yaml"), end="")
+        print(document(run_report, "yaml"), end="")
     elif out is None:
-        print(_texts(made)[output], end="")
+        print(_texts(run_report)[output], end="")
     else:
-        write(made, out)
-        print(made.verdict.sentence)
+        write(run_report, out)
+        print(run_report.verdict.sentence)
         print(f"Report: {out / 'report.html'} (also .md, .json and .svg)")
-    if made.verdict.good is None:
+    if run_report.verdict.good is None:
         return exit_codes.INCOMPLETE
-    return exit_codes.DONE if made.verdict.good else exit_codes.FINDINGS
+    return exit_codes.DONE if run_report.verdict.good else exit_codes.FINDINGS
 
 
 def write(made: Report, out: Path) -> None:
-    """Write the report in all formats into a directory, for its owner alone to read."""
+    """Write the report to a directory in every format, readable only by the current user."""
     out.mkdir(parents=True, exist_ok=True, mode=0o700)
     for kind, text in _texts(made).items():
         write_atomic(out / f"report.{kind}", text.encode())

@@ -1,4 +1,4 @@
-"""`pawl rollback`: show the nearest way back that is open, and take it."""
+"""`pawl rollback`: show the nearest available rollback path and optionally run it."""
 
 from __future__ import annotations
 
@@ -27,72 +27,86 @@ async def rollback(
     output: Annotated[Live, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Show the nearest way back that is open; with --yes, take it.
+    """Show the nearest available rollback path. With --yes, run it.
 
-    It takes back the newest part of the run (its nodes, say) and keeps the rest. Ways that go
-    further back are listed, each with its command. Without --yes it is kept as a plan, which you
-    can approve and run as any other; -o json prints it. `pawl pause` a run that is under way first.
+    By default, only the latest phase of the run (for example, the nodes) is rolled back. Paths that
+    roll back further are listed with their commands. Without --yes, the rollback is saved as a plan
+    that you can approve and run like any other; -o json prints it. If the run is in progress, run
+    `pawl pause` first.
 
-    Where only a snapshot of etcd leads back, the commands that put it back are printed as a script.
-    pawl does not run it: everything written since the snapshot is lost.
+    If the rollback requires an etcd snapshot, the restore commands are printed as a script. pawl
+    does not run it, because all writes since the snapshot would be lost.
 
     For example:
 
-        pawl rollback                    # show the way back of the newest run
-        pawl rollback --yes              # take it
-        pawl rollback --to-step preflight --yes    # all that came after it
-        pawl rollback --to-step STEP > restore.sh  # STEP has made the snapshot
+        pawl rollback                    # show the rollback for the latest run
+        pawl rollback --yes              # run it
+        pawl rollback --to-step preflight --yes    # undo all steps after it
+        pawl rollback --to-step STEP > restore.sh  # STEP took the snapshot
 
     Parameters
     ----------
     run
-        The run's id; by default the newest.
+        The ID of the run. Defaults to the latest run.
     to_step
-        Keep this step and all before it; by default the last step before the newest part.
+        Keep this step and all earlier ones. Defaults to the last step before the latest phase.
     yes
-        Approve the way back as yourself and take it now.
+        Approve the rollback as the current user and run it now.
     probe
-        As in `pawl run`.
+        Measure the user impact, as in `pawl run`.
     """
     async with wiring.open_session(config) as session:
-        found = await find_back(session, run, to_step)
-        taken, back = found.taken, found.taken.plan
-        if back is None:
-            return _by_hand(found, output, yes=yes)
+        selection = await find_back(session, run, to_step)
+        procedure, rollback_plan = selection.taken, selection.taken.plan
+        if rollback_plan is None:
+            return _by_hand(selection, output, yes=yes)
         if output != "json":
-            warnings = render.findings(back.findings)
-            print("\n".join([*render.summary(back), *warnings, "", render.table(back)]))
+            warnings = render.findings(rollback_plan.findings)
+            print(
+                "\n".join(
+                    [*render.summary(rollback_plan), *warnings, "", render.table(rollback_plan)]
+                )
+            )
         elif not yes:
-            print(encode(back).decode().rstrip())
-        if taken.then:
-            again = f"pawl rollback {found.run} --to-step {taken.way.kept}"
-            _aside(f"then put the snapshot back; this shows how: {again}")
+            print(encode(rollback_plan).decode().rstrip())
+        if procedure.then:
+            command = f"pawl rollback {selection.run} --to-step {procedure.way.kept}"
+            _aside(f"afterward, restore the snapshot. To print the commands: {command}")
         if not yes:
-            for line in offered(found.others, found.run):
+            for line in offered(selection.others, selection.run):
                 _aside(line)
             print(
-                f"take this way back: pawl approve {back.digest[:12]} && pawl run "
-                f"{back.digest[:12]}   (or pawl rollback --yes)",
+                f"to run this rollback: pawl approve {rollback_plan.digest[:12]} && pawl run "
+                f"{rollback_plan.digest[:12]}   (or pawl rollback --yes)",
                 file=sys.stderr if output == "json" else sys.stdout,
             )
             return 0
         screen = RunScreen(output)
         result = await go_back(
-            session, found.run, back, by=who(), progress=screen, orders=signals, probe=probe
+            session,
+            selection.run,
+            rollback_plan,
+            by=who(),
+            progress=screen,
+            orders=signals,
+            probe=probe,
         )
         return exit_code(result)
 
 
 def _by_hand(found: Found, output: Live, *, yes: bool) -> int:
-    """Print the commands of a restore; whoever says --yes has not read them, nor has a program."""
-    way = found.taken.way
+    """Print the script that restores an etcd snapshot.
+
+    Raises `Refused` with --yes or JSON output, because an operator must review the script first.
+    """
+    path = found.taken.way
     if yes or output == "json":
         raise Refused(
             [
-                f"only a snapshot leads back, and pawl does not put it back by itself. "
-                f"{way.exit.how}",
-                f"read the commands, then run them: pawl rollback {found.run} --to-step "
-                f"{way.kept} > restore.sh",
+                "this rollback requires a snapshot restore, which pawl does not run automatically. "
+                f"{path.exit.how}",
+                f"review the commands, then run them: pawl rollback {found.run} --to-step "
+                f"{path.kept} > restore.sh",
                 *offered(found.others, found.run),
             ]
         )

@@ -1,6 +1,6 @@
-"""The verbs of a run: approve, run, pause, resume, abort, runs.
+"""The commands that control a run: approve, run, pause, resume, abort and runs.
 
-What drives a run is imported by those that do: a pause must not wait for that.
+The upgrade engine is imported only by the commands that need it, so that `pawl pause` is fast.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from pawl.cli.screen import RunScreen
 
 LOOK_AGAIN = 20.0
-"""Seconds after which a run that waits for its window looks whether anything has changed."""
+"""Interval at which a run that is waiting for its maintenance window reloads the settings."""
 
 
 async def approve(
@@ -44,8 +44,8 @@ async def approve(
 ) -> int:
     """Approve a plan, or a point of no return in it, by the plan's digest.
 
-    With a run's id it accepts what speaks against a run that has landed: a check that failed
-    afterwards, or a missed target. In a fleet that holds the next wave until then.
+    Given the ID of a completed run, accept its problems instead: a failed post-run check or a
+    missed target. In a fleet, such problems block the next wave until they are accepted.
 
     For example:
 
@@ -57,45 +57,45 @@ async def approve(
     Parameters
     ----------
     digest
-        The plan's digest (six digits are enough) or its file; or the id of a run that has landed.
+        The plan's digest (at least six digits) or file, or the ID of a completed run.
     names
-        What is approved: `plan` if nothing is named, or the names of points of no return.
+        The points of no return to approve, or `plan` (the default) for the plan itself.
     by
-        Who approves; by default the user of this shell.
+        The name of the approver. Defaults to the current user.
     why
-        The reason, such as a change's number. It is kept, and needed for a run that has landed.
+        The reason to record, such as a change ticket number. Required for a completed run.
     """
     async with wiring.open_session(config, offline=True) as session:
         if not names and digest in session.journal.runs():
             from pawl.app.report import against
 
-            if (doubt := against(session, digest)) is None:
+            if (blocker := against(session, digest)) is None:
                 raise Refused(
-                    [f"nothing speaks against run {digest}; `pawl runs` shows how it stands"]
+                    [f"run {digest} has no problems to accept; `pawl runs` shows its status"]
                 )
-            given = orders.accept(session, doubt, by=by or who(), why=why)
-            print(f"accepted run {digest} by {given.by}: it holds no other cluster any more")
+            approval = orders.accept(session, blocker, by=by or who(), why=why)
+            print(f"accepted run {digest} by {approval.by}: it no longer blocks other clusters")
             return 0
-        for given in orders.approve(session, digest, *names, by=by or who(), why=why):
-            part = "" if given.name == "plan" else f"{given.name} of "
-            print(f"approved {part}plan {given.digest[:12]} by {given.by}")
-        print(_after_approval(session, given.digest))
+        for approval in orders.approve(session, digest, *names, by=by or who(), why=why):
+            part = "" if approval.name == "plan" else f"{approval.name} of "
+            print(f"approved {part}plan {approval.digest[:12]} by {approval.by}")
+        print(_after_approval(session, approval.digest))
     return 0
 
 
 def _after_approval(session: wiring.Session, digest: str) -> str:
-    """Return what to type next: approvals that are still missing, and the run."""
+    """Return the next command to run after an approval, and any approvals still missing."""
     plan, run_id = choose(session.journal, digest, session.clock.now())
     view = view_of(session.journal, run_id)
-    if asks := approvals.of_plan(plan, view, session.config.policy):
-        return asks
+    if missing := approvals.of_plan(plan, view, session.config.policy):
+        return missing
     later = dict.fromkeys(s.approval for s in plan.steps if approvals.of_step(plan, s, view))
-    then = f"; it will wait for: pawl approve {digest[:12]} {' '.join(later)}" if later else ""
+    suffix = f"; it will wait for: pawl approve {digest[:12]} {' '.join(later)}" if later else ""
     if driven(session.lock, run_id):
-        return f"{run_id} goes on by itself{then}"
+        return f"{run_id} continues automatically{suffix}"
     if view.run:
-        return f"next: {goes_on(run_id, 'paused' if view.paused else view.outcome)}{then}"
-    return f"next: pawl run {digest[:12]}{then}"
+        return f"next: {goes_on(run_id, 'paused' if view.paused else view.outcome)}{suffix}"
+    return f"next: pawl run {digest[:12]}{suffix}"
 
 
 async def run(
@@ -110,42 +110,43 @@ async def run(
     output: Annotated[Live, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Run an approved plan, or go on with a run that was stopped or killed.
+    """Run an approved plan, or continue a run that was stopped or killed.
 
-    Ctrl-C stops at the next safe point and says how to go on; a second one stops at once, which is
-    safe too. `-o table` is a live view, or plain lines where there is no terminal; `-o json` is one
-    event a line (with --dry-run one change).
+    Ctrl-C stops the run at the next safe point and prints how to continue. A second Ctrl-C stops it
+    immediately, which is also safe. `-o table` shows a live view, or plain lines without a
+    terminal. `-o json` prints one event per line (with --dry-run, one change per line).
 
-    Exit codes: 0 done, 1 paused, no window open or an approval missing, 2 refused or aborted, 3
-    done, but a verification pack could not be checked afterwards, 4 failed, 75 another pawl works
-    on this cluster, 130 stopped by a signal.
+    Exit codes: 0 done, 1 paused or waiting for a window or an approval, 2 refused or aborted,
+    3 done but a verification pack could not run afterward, 4 failed, 75 another pawl process is
+    running on this cluster, 130 stopped by a signal.
 
     For example:
 
-        pawl run                      # an unfinished run, else the approved plan
+        pawl run                      # the unfinished run or the approved plan
         pawl run 4f2a91c0             # a plan by digest
-        pawl run plan.json --no-wait  # ends with 1 where an approval is missing
-        pawl run 4f2a91c0 --dry-run   # lists every change, and makes none
-        pawl run -o json              # one event a line
+        pawl run plan.json --no-wait  # exit with 1 if an approval is missing
+        pawl run 4f2a91c0 --dry-run   # list every change without making it
+        pawl run -o json              # one event per line
         pawl run --now CVE-2027-1234  # outside of policy.window, with a reason
 
     Parameters
     ----------
     what
-        A plan's file or digest, or a run's id; by default the run that is not over, else the newest
-        approved plan.
+        A plan file, a plan digest or a run ID. Defaults to the unfinished run, or else to the
+        latest approved plan.
     wait
-        Wait at a point of no return for its approval (`pawl approve` in another shell), and for the
-        next window of `policy.window`.
+        Wait for approval at a point of no return (run `pawl approve` in another shell), and for the
+        next maintenance window in `policy.window`.
     probe
-        Send small requests meanwhile, and measure what users notice.
+        Send small synthetic requests during the run to measure the user impact.
     dry_run
-        Change nothing: run on a simulated copy of the cluster, and list the changes.
+        Run against a simulated copy of the cluster and list the changes, without making any.
     now
-        Run outside of windows and in freezes too, for this reason, which is kept. It counts until
-        the run is over.
+        Ignore maintenance windows and change freezes until the run finishes. The value is the
+        reason, which is recorded in the journal.
     fleet
-        A fleet.yaml whose windows and freezes hold this run too, and whose `page.url` is in the
+        A fleet.yaml whose windows and freezes also apply to this run, and whose `page.url` is used
+        for links in notifications.
         links of notifications.
     """
     from pawl.cli.screen import RunScreen
@@ -172,9 +173,11 @@ async def in_windows(
     fleet: Path | None = None,
     every: float = LOOK_AGAIN,
 ) -> int:
-    """Run a plan or go on with a run, and return the exit code; `wait`: for its windows too.
+    """Run a plan or continue a run, and return the exit code.
 
-    Nothing is held meanwhile, and pawl.yaml is read again, so that a new freeze counts."""
+    With `wait`, also wait for the next maintenance window. No lock is held during that wait, and
+    pawl.yaml is reloaded so that a new change freeze takes effect.
+    """
     from pawl.app import run as runs_of
     from pawl.app.fleet.notifications import telling
     from pawl.app.report import keep_against
@@ -190,20 +193,22 @@ async def in_windows(
                     session, what, progress=screen, orders=signals, wait=wait, probe=probe
                 )
             if result.done and fleet and not session.config.store:
-                await keep_against(session, result.run)  # its campaign asks for it again and again
+                await keep_against(session, result.run)  # the fleet polls this result often
             if result.until is None or not wait:
                 return exit_code(result)
-            run_id, left = result.run, result.until - session.clock.now()
-        await anyio.sleep(min(every, max(0.0, left)))
+            run_id, remaining = result.run, result.until - session.clock.now()
+        await anyio.sleep(min(every, max(0.0, remaining)))
 
 
 @asynccontextmanager
 async def _opened(
     config: Path | None, fleet: Path | None, screen: RunScreen, every: float | None
 ) -> AsyncIterator[wiring.Session]:
-    """Yield the cluster. Where its settings or its journal cannot be read that is tried again after
-    `every` seconds, for a run that waits days for its window must not end while somebody edits
-    pawl.yaml, or the database starts anew; without `every` raises ConfigError or JournalLost."""
+    """Open a session, retrying every `every` seconds while pawl.yaml or the journal is unreadable.
+
+    A run can wait days for its maintenance window and must survive an edit of pawl.yaml or a
+    database restart. If `every` is None, ConfigError or JournalLost is raised instead.
+    """
     while True:
         async with AsyncExitStack() as stack:
             try:
@@ -212,7 +217,7 @@ async def _opened(
             except (ConfigError, JournalLost) as error:
                 if every is None:
                     raise
-                screen.says(f"waiting until this is mended: {error}")
+                screen.says(f"waiting until this is fixed: {error}")
             else:
                 yield session
                 return
@@ -220,14 +225,14 @@ async def _opened(
 
 
 def show_rehearsal(tried: Rehearsal, output: str) -> int:
-    """Print what a run would change, and return the exit code."""
+    """Print the changes from a dry run, and return the exit code."""
     from pawl.cli.screen import EXIT
 
-    began = tried.changes[0].at if tried.changes else 0.0
+    start = tried.changes[0].at if tried.changes else 0.0
     code = exit_codes.ERROR if tried.broken else EXIT.get(tried.ended.outcome, exit_codes.ERROR)
     if output == "json":
         for change in tried.changes:
-            seconds = round(change.at - began, 3)
+            seconds = round(change.at - start, 3)
             line = {"seconds": seconds, "effect": change.verb, "target": change.target}
             print(msgspec.json.encode(line).decode())
         end = {
@@ -236,15 +241,15 @@ def show_rehearsal(tried: Rehearsal, output: str) -> int:
         print(msgspec.json.encode(end).decode())
         return code
     for change in tried.changes:
-        print(f"{duration(change.at - began):>8}  {change.verb:<18} {change.target}")
+        print(f"{duration(change.at - start):>8}  {change.verb:<18} {change.target}")
     for violation in tried.broken:
-        print(f"would break: {violation}")
+        print(f"would violate: {violation}")
     print(f"{tried.ended.outcome}: {tried.ended.why} Nothing was changed.")
     return code
 
 
 async def pause(run: str = "", /, *, why: str = "", config: ConfigFile = None) -> int:
-    """Pause a run at its next safe point: the present step ends, and no other begins.
+    """Pause a run at its next safe point. The current step finishes and no new step starts.
 
     For example:
 
@@ -254,13 +259,13 @@ async def pause(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
     Parameters
     ----------
     run
-        The run's id; by default the newest.
+        The ID of the run. Defaults to the latest run.
     why
-        The reason, kept in the journal and the report.
+        The reason to record in the journal and the report.
     """
     async with wiring.open_session(config, offline=True) as session:
         run_id = orders.pause(session, run, why=why, by=who())
-        print(f"{run_id} pauses at its next safe point; go on with: pawl resume {run_id}")
+        print(f"{run_id} will pause at its next safe point; continue with: pawl resume {run_id}")
     return 0
 
 
@@ -273,7 +278,7 @@ async def resume(
     output: Annotated[Live, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Go on with a run that has paused or failed; a failed step gets all its attempts again.
+    """Resume a paused or failed run. A failed step is retried with its attempts reset.
 
     For example:
 
@@ -283,11 +288,11 @@ async def resume(
     Parameters
     ----------
     run
-        The run's id; by default the newest.
+        The ID of the run. Defaults to the latest run.
     probe
-        As in `pawl run`.
+        Measure the user impact, as in `pawl run`.
     fleet
-        As in `pawl run`.
+        A fleet.yaml whose windows and freezes also apply, as in `pawl run`.
     """
     from pawl.app import run as runs_of
     from pawl.app.fleet.notifications import telling
@@ -301,7 +306,7 @@ async def resume(
                     session, run_id, by=who(), progress=screen, orders=signals, probe=probe
                 )
         except Locked as other:
-            _by_the_other(other, run_id, "goes on in")
+            _by_the_other(other, run_id, "will be resumed by")
             return 0
     if result.until is None:
         return exit_code(result)
@@ -309,10 +314,11 @@ async def resume(
 
 
 async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -> int:
-    """End a run for good, and undo its cordons, taints and changes to the load balancer.
+    """Abort a run, and revert its cordons, taints and load balancer changes.
 
-    What is upgraded stays so; `pawl rollback` takes it back, as far as a way back is open.
-    Exit code 0 when all was given back, 4 when something could not be.
+    An aborted run cannot be resumed. Upgraded components stay upgraded; use `pawl rollback` to undo
+    that, if a rollback path is available. The exit code is 0 if all temporary changes were
+    reverted, and 4 otherwise.
 
     For example:
 
@@ -321,9 +327,9 @@ async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
     Parameters
     ----------
     run
-        The run's id; by default the newest.
+        The ID of the run. Defaults to the latest run.
     why
-        The reason, kept in the journal and the report.
+        The reason to record in the journal and the report.
     """
     from pawl.app import run as runs_of
     from pawl.cli.screen import RunScreen, abort_code, signals
@@ -335,19 +341,19 @@ async def abort(run: str = "", /, *, why: str = "", config: ConfigFile = None) -
                 session, run_id, why=why, by=who(), progress=RunScreen("table"), orders=signals
             )
         except Locked as other:
-            _by_the_other(other, run_id, "is being ended by")
+            _by_the_other(other, run_id, "will be aborted by")
             return 0
     return abort_code(result)
 
 
 def _by_the_other(other: Locked, run_id: str, what: str) -> None:
-    """Say that the pawl which runs it will obey the order, because it reads the journal.
+    """Report that the process executing the run will pick up the command from the journal.
 
-    A pawl that runs something else does not, so its lock is raised as an error.
+    If the lock holder is executing a different run, the `Locked` error is raised again.
     """
     if other.note.run != run_id:
         raise other
-    print(f"{run_id} {what} the pawl that runs it; `pawl runs` tells how it stands")
+    print(f"{run_id} {what} the pawl process that is running it; `pawl runs` shows its status")
 
 
 async def runs(
@@ -355,7 +361,7 @@ async def runs(
     output: Output = "table",
     config: ConfigFile = None,
 ) -> int:
-    """List runs, newest first, and how they stand.
+    """List runs and their status, newest first.
 
     For example:
 
@@ -366,34 +372,34 @@ async def runs(
         views = [view_of(session.journal, r) for r in session.journal.runs()]
         alive = {v.run for v in views if v.outcome not in ENDED and driven(session.lock, v.run)}
     if not views:
-        beside = (p.parent.name for p in session.state_dir.parent.glob("*/journal.db"))
-        others = ", ".join(sorted({*beside} - {session.state_dir.name}))
-        told = f" of {session.config.cluster}; runs of {others} lie beside it" if others else ""
-        print(f"no run yet{told}; `pawl run` starts one", file=sys.stderr)
+        sibling_clusters = (p.parent.name for p in session.state_dir.parent.glob("*/journal.db"))
+        others = ", ".join(sorted({*sibling_clusters} - {session.state_dir.name}))
+        hint = f" for {session.config.cluster} (there are journals for {others})" if others else ""
+        print(f"no run yet{hint}; `pawl run` starts one", file=sys.stderr)
     if output == "table" and views:
-        columns = ("run", "plan", "began (UTC)", "took", "steps", "stands")
+        columns = ("run", "plan", "started (UTC)", "duration", "steps", "status")
         lines([_row(view, alive=view.run in alive) for view in views], columns)
         if (newest := views[0]).outcome not in ("", *ENDED) and newest.run not in alive:
-            stands = "paused" if newest.paused else newest.outcome
-            go = goes_on(newest.run, stands, aborted=bool(newest.aborted))
-            print(f"go on with: {go}", file=sys.stderr)
+            state = "paused" if newest.paused else newest.outcome
+            command = goes_on(newest.run, state, aborted=bool(newest.aborted))
+            print(f"continue with: {command}", file=sys.stderr)
     elif output != "table":
         emit(views, (), output)
     return 0
 
 
 def _row(view: RunView, *, alive: bool) -> tuple[str, ...]:
-    began = view.started_at or 0.0
-    at = current_activity(view, time.time()) or "between two steps"
+    started = view.started_at or 0.0
+    activity = current_activity(view, time.time()) or "between two steps"
     if view.outcome:
-        stands = f"{view.outcome}: {view.outcome_why}"
+        state = f"{view.outcome}: {view.outcome_why}"
     else:
-        stands = cut_off(view, alive=alive) or f"running: {at}"
+        state = cut_off(view, alive=alive) or f"running: {activity}"
     return (
         view.run,
         view.plan[:12],
-        time.strftime("%Y-%m-%d %H:%M", time.gmtime(began)),
-        duration((view.ended_at or began) - began) if view.ended_at else "-",
+        time.strftime("%Y-%m-%d %H:%M", time.gmtime(started)),
+        duration((view.ended_at or started) - started) if view.ended_at else "-",
         str(len(view.done)),
-        stands,
+        state,
     )

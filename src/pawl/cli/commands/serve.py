@@ -1,4 +1,4 @@
-"""`pawl serve`: the page on which many see how their clusters stand, and some approve and run."""
+"""`pawl serve`: serve the web UI for viewing cluster status and approving and starting runs."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ FLEET = Path("fleet.yaml")
 
 
 def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) -> int:
-    """Show how clusters stand: what needs you first, live, with the reason of each wait.
+    """Serve a web UI with the live status of clusters, listing those that need attention first.
 
-    By default it shows ./fleet.yaml, else the cluster of pawl.yaml, and only to this machine, where
-    it changes nothing. Who may approve and run stands in fleet.yaml. Runs are processes of their
-    own, which outlive the page. It needs `pip install '.[web]'` in the checkout.
+    By default it shows ./fleet.yaml, or else the cluster in pawl.yaml, listens only on localhost,
+    and is read-only. fleet.yaml defines who may approve and start runs. Runs are separate processes
+    that outlive the server. Requires `pip install '.[web]'` in the checkout.
 
     For example:
 
@@ -38,10 +38,10 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
     files
         A fleet.yaml, or the pawl.yaml of each cluster.
     listen
-        Address and port, over `page.listen`.
+        The address and port to listen on. Overrides `page.listen`.
     run
-        Start what may begin by the waves of fleet.yaml, as `pawl fleet run` does. Where clusters
-        share a database (`store`), `pawl fleet work` does that.
+        Also start runs as their waves become due, like `pawl fleet run`. For clusters that share a
+        database (`store`), use `pawl fleet work` instead.
     """
     try:
         import uvicorn
@@ -52,7 +52,7 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
         from pawl.web.server import application
     except ImportError as error:
         raise ConfigError(
-            "pawl serve", [f"needs {error.name}: type pip install '.[web]' in pawl's checkout"]
+            "pawl serve", [f"requires {error.name}. Run pip install '.[web]' in pawl's checkout"]
         ) from error
     if not files:
         files = (FLEET if FLEET.exists() else find_config(None),)
@@ -60,14 +60,14 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
     if fleet.waves:
         remember({"--fleet": str(files[0].resolve())})
     if run and any(stores_of(fleet)):
-        how = "leave out --run, and start `pawl fleet work` beside the page"
-        raise ConfigError("pawl serve --run", [f"begins no run of clusters with `store`: {how}"])
+        how = "omit --run and start `pawl fleet work` alongside the web UI"
+        raise ConfigError("pawl serve --run", [f"does not support clusters with `store`; {how}"])
     listen = listen or fleet.page.listen
-    as_many_files_as_allowed()  # each cluster's journal stays open, which takes three
+    as_many_files_as_allowed()  # each cluster's open journal uses three file descriptors
     board = Board.of(fleet, starts=run)
     host, _, port = listen.rpartition(":")
     if not port.isdecimal() or int(port) > 65535 or not host:
-        raise ConfigError("--listen", [f"`{listen}` is no address and port: 127.0.0.1:8484"])
+        raise ConfigError("--listen", [f"`{listen}` is not ADDRESS:PORT, such as 127.0.0.1:8484"])
 
     class Server(uvicorn.Server):
         def handle_exit(self, sig: int, frame: FrameType | None) -> None:
@@ -79,13 +79,13 @@ def serve(*files: Path, listen: str = "", run: Annotated[bool, SWITCH] = False) 
         host=host.strip("[]"),
         port=int(port),
         log_level="warning",
-        proxy_headers=False,  # who connects is who connects: access.py trusts by that
+        proxy_headers=False,  # access.py trusts the peer address, so it must not be spoofable
         server_header=False,
         timeout_graceful_shutdown=3,
     )
-    with suppress(KeyboardInterrupt):  # uvicorn passes on the signal by which it has ended
+    with suppress(KeyboardInterrupt):  # uvicorn re-raises the signal that stopped it
         print(
-            f"http://{listen}/ shows {counted(len(board.clusters), 'cluster')}; Ctrl-C ends it",
+            f"http://{listen}/ shows {counted(len(board.clusters), 'cluster')}; Ctrl-C to stop",
             file=sys.stderr,
         )
         Server(settings).run()

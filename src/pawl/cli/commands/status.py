@@ -1,4 +1,4 @@
-"""`pawl status`: what runs now, read live from every component; problems first."""
+"""`pawl status`: show the live state of every component, with problems listed first."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ WIDE = 200
 def status(
     *, output: Output = "table", watch: Annotated[bool, SWITCH] = False, config: ConfigFile = None
 ) -> int:
-    """Show what runs now, read live from every component at its own address.
+    """Show the live version and health of every component, querying each one directly.
 
-    Exit code 3: something could not be read.
+    The exit code is 3 if some data could not be read.
 
     For example:
 
@@ -42,20 +42,20 @@ def status(
     Parameters
     ----------
     watch
-        Read again every 2 s until Ctrl-C.
+        Refresh every 2 seconds until you press Ctrl-C.
     """
 
-    async def look() -> int:
+    async def execute() -> int:
         async with wiring.open_session(config) as session:
             if output == "table" and (run := at_work(session)):
                 print(run, file=sys.stderr)
             return await (show_again if watch else show)(session, output)
 
-    return anyio.run(look)
+    return anyio.run(execute)
 
 
 async def show(cluster: Tools, output: Format) -> int:
-    """Read the cluster once and print it; return the exit code."""
+    """Print the current cluster state once, and return the exit code."""
     started = time.monotonic()
     state = await read(cluster)
     seconds = time.monotonic() - started
@@ -68,12 +68,12 @@ async def show(cluster: Tools, output: Format) -> int:
 
 
 def _console() -> Console:
-    """Return a console as wide as the terminal, or wide enough that no name is broken."""
+    """Return a console as wide as the terminal, or wide enough not to wrap names in a pipe."""
     return terminal.console(width=None if sys.stdout.isatty() else WIDE)
 
 
 def _put(console: Console, tables: Group) -> None:
-    """Print the tables; in a pipe without the blanks that would fill each line (`| less`)."""
+    """Print the status tables, without trailing spaces if the output is not a terminal."""
     if console.is_terminal:
         console.print(tables)
         return
@@ -83,10 +83,10 @@ def _put(console: Console, tables: Group) -> None:
 
 
 async def show_again(cluster: Tools, output: Format, every: float = REFRESH_SECONDS) -> int:
-    """Read and print the cluster every so many seconds until Ctrl-C; return the last exit code.
+    """Print the cluster state every `every` seconds until Ctrl-C, and return the last exit code.
 
-    Tables redraw themselves on a terminal and follow one another elsewhere; JSON is one document a
-    line, YAML one document after the other.
+    Tables are redrawn on a terminal and appended otherwise. JSON is printed as one document per
+    line, and YAML as a stream of documents.
     """
     state: ClusterState | None = None
     console = _console()

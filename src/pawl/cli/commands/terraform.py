@@ -1,4 +1,4 @@
-"""`pawl terraform`: is a user's module safe for a roll?"""
+"""`pawl terraform`: check that a Terraform module is safe for replacing machines."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from pawl.app.terraform_check import check as asked
 from pawl.cli import exit_codes, tabular
 from pawl.cli.options import ConfigFile, Output
 
-app = App(name="terraform", help="Machines that Terraform or OpenTofu declares.")
+app = App(name="terraform", help="Work with machines that Terraform or OpenTofu manages.")
 
 
 @app.command
 async def check(*, output: Output = "table", config: ConfigFile = None) -> int:
-    """Tell what makes the module unsafe for a roll, and the lines that fix it.
+    """Check that the Terraform module can safely replace machines, and suggest fixes.
 
-    Asks your own Terraform for plans in which each machine is made anew, and applies none of them.
-    Exit codes: 0 safe, 1 it could be safer, 2 pawl would refuse to make a machine anew.
+    Runs your Terraform to plan the replacement of each machine, and never applies these plans.
+    Exit codes: 0 safe, 1 improvements are recommended, 2 pawl would refuse to replace a machine.
 
     For example:
 
@@ -29,10 +29,10 @@ async def check(*, output: Output = "table", config: ConfigFile = None) -> int:
     if output != "table":
         tabular.emit([msgspec.to_builtins(a) for a in found], (), output)
     elif not found:
-        print("Each machine can be made anew, and nothing else is touched.")
+        print("Each machine can be replaced without changing any other resource.")
     else:
         for advice in found:
-            print(f"{'refused' if advice.refuses else 'better'}: {advice.what}")
+            print(f"{'refused' if advice.refuses else 'recommended'}: {advice.what}")
             if advice.lines:
                 print(f"  in {advice.place}:")
                 print("\n".join(f"    {line}" for line in advice.lines))

@@ -1,4 +1,4 @@
-"""`pawl verify`: judge by measurements, now or over the past."""
+"""`pawl verify`: evaluate the metric checks now, or backtest them on past data."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ from pawl.model.plural import counted
 app = App(
     name="verify",
     help=(
-        "Judge by measurements whether users are served by new nodes as well as by old ones.\n\n"
-        "Reads the Prometheus-compatible server of `metrics` in pawl.yaml and changes nothing. "
-        "Pods on new nodes are compared with pods on old nodes in the same minutes, or with the "
-        "same hour of earlier weeks; limits and alerting rules are judged as they are.\n\n"
-        "Exit codes: 0 pass, 1 fail, 3 it cannot be told, or something could not be read.\n\n"
+        "Check from metrics whether upgraded nodes serve users as well as old nodes do.\n\n"
+        "Queries the Prometheus-compatible server set in `metrics` in pawl.yaml, and changes "
+        "nothing. Pods on new nodes are compared with pods on old nodes over the same period, or "
+        "with the same hour in earlier weeks. Limits and alerting rules are evaluated directly.\n\n"
+        "Exit codes: 0 pass, 1 fail, 3 inconclusive or some data could not be read.\n\n"
         "For example:\n\n"
-        "    pawl verify                   # judge now, each gate with a small picture\n"
+        "    pawl verify                   # evaluate now, with a sparkline per check\n"
         "    pawl verify --gate http-latency -o json\n"
         "    pawl verify --new worker-1 --minutes 20\n"
-        "    pawl verify --history         # its false alarms over the last week\n"
-        "    pawl verify gates             # the gates that hold, with their numbers\n"
+        "    pawl verify --history         # false alarms over the last week\n"
+        "    pawl verify gates             # the active checks and their thresholds\n"
         "    pawl verify pack shop.yaml --phase after"
     ),
 )
@@ -49,49 +49,50 @@ EXIT = {"pass": exit_codes.DONE, "fail": exit_codes.FINDINGS, "inconclusive": ex
 async def verify(
     *,
     history: Annotated[
-        bool, Parameter(negative=(), help="Replay the judge over the past instead.")
+        bool, Parameter(negative=(), help="Backtest the checks on past data instead.")
     ] = False,
-    windows: Annotated[int, Parameter(help="Past windows to replay.")] = 40,
-    days: Annotated[float, Parameter(help="How far back they reach.")] = 7.0,
+    windows: Annotated[int, Parameter(help="The number of past time windows to backtest.")] = 40,
+    days: Annotated[float, Parameter(help="The number of past days to backtest.")] = 7.0,
     new: Annotated[
         tuple[str, ...],
         Parameter(
-            help="Nodes to take for new; without it those at the plan's, or the newest, version.",
+            help="Nodes to treat as new. Defaults to those at the plan's or the newest version.",
             consume_multiple=True,
             negative=(),
         ),
     ] = (),
     minutes: Annotated[
         float | None,
-        Parameter(help="Judge the last minutes; without it since the run's first new node, or 30."),
+        Parameter(help="Minutes to evaluate. Default: since the run's first new node, or 30."),
     ] = None,
     gate: Annotated[
-        tuple[str, ...], Parameter(help="Only these gates.", consume_multiple=True, negative=())
+        tuple[str, ...],
+        Parameter(help="Run only these checks.", consume_multiple=True, negative=()),
     ] = (),
     all_: Annotated[
-        bool, Parameter(name="--all", negative=(), help="List what is not measured too.")
+        bool, Parameter(name="--all", negative=(), help="Also list checks that have no data.")
     ] = False,
     output: Output = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Judge now, or replay the past with --history."""
-    wrong = [
-        f"{name} {value:g}: more than 0"
+    """Evaluate the metric checks now, or backtest them with --history."""
+    errors = [
+        f"{name} {value:g}: must be greater than 0"
         for name, value in (("--windows", windows), ("--days", days), ("--minutes", minutes))
         if value is not None and not 0 < value < math.inf
     ]
-    if wrong:
-        raise ConfigError("pawl verify", wrong)
+    if errors:
+        raise ConfigError("pawl verify", errors)
     async with wiring.open_session(config) as session:
         measurer = session.measuring.demand(gate)
         if history:
             return await _history(session, measurer, windows, days, output, kept=not gate)
-        judgement = await judge_now(session, measurer, new, minutes)
+        evaluation = await judge_now(session, measurer, new, minutes)
     if output == "table":
-        _print(judgement, everything=all_)
+        _print(evaluation, everything=all_)
     else:
-        sys.stdout.write(tabular.document(judgement, output))
-    return EXIT[judgement.verdict]
+        sys.stdout.write(tabular.document(evaluation, output))
+    return EXIT[evaluation.verdict]
 
 
 def _print(judgement: Judgement, *, everything: bool) -> None:
@@ -99,17 +100,17 @@ def _print(judgement: Judgement, *, everything: bool) -> None:
     listed.sort(key=lambda r: (WORST_FIRST.index(r.verdict), r.known is False, r.gate, r.group))
     rows = [_row(r) for r in listed]
     if rows:
-        tabular.lines(rows, ("gate", "of", "new", "control", "change", "q", "", "verdict"))
+        tabular.lines(rows, ("check", "target", "new", "control", "change", "q", "", "verdict"))
         print()
-    for reading in listed:
-        if reading.verdict in ("fail", "inconclusive") or reading.known:
-            print(f"{reading.verdict}: {reading.why}")
+    for result in listed:
+        if result.verdict in ("fail", "inconclusive") or result.known:
+            print(f"{result.verdict}: {result.why}")
     for error in judgement.errors:
-        print(f"not read: {error}")
+        print(f"could not read: {error}")
     absent = sum(r.verdict == "absent" for r in judgement.readings)
-    more = f" {absent} gates and rules say nothing here (--all lists them)." if absent else ""
+    note = f" {absent} checks and rules have no data (--all lists them)." if absent else ""
     span = duration(judgement.at - judgement.since)
-    print(f"{judgement.verdict} over the last {span}: {judgement.why}{more}")
+    print(f"{judgement.verdict} over the last {span}: {judgement.why}{note}")
 
 
 def _row(reading: Reading) -> tuple[str, ...]:
@@ -133,60 +134,68 @@ def _row(reading: Reading) -> tuple[str, ...]:
     )
 
 
-# -- history -----------------------------------------------------------------------------------
+# -- backtest ----------------------------------------------------------------------------------
 
 
 async def _history(
     session: Session, measurer: Measurer, windows: int, days: float, output: Format, *, kept: bool
 ) -> int:
-    def told(window: Window) -> None:
+    def on_window(window: Window) -> None:
         if output == "table" and sys.stderr.isatty():
             print(f"  {window.outcome:<12} {window.comparisons} comparisons", file=sys.stderr)
 
-    found = await judge_past(session, measurer, windows=windows, days=days, keep=kept, told=told)
+    history = await judge_past(
+        session, measurer, windows=windows, days=days, keep=kept, told=on_window
+    )
     if output == "table":
-        _print_history(found, session, kept=kept)
+        _print_history(history, session, kept=kept)
     else:
-        sys.stdout.write(tabular.document(found, output))
-    if found.rate is None or found.errors:
+        sys.stdout.write(tabular.document(history, output))
+    if history.rate is None or history.errors:
         return exit_codes.INCOMPLETE
-    loud = found.rate > session.config.policy.gates.false_alarms
-    return exit_codes.FINDINGS if loud else exit_codes.DONE
+    is_too_noisy = history.rate > session.config.policy.gates.false_alarms
+    return exit_codes.FINDINGS if is_too_noisy else exit_codes.DONE
 
 
 def _print_history(found: History, session: Session, *, kept: bool) -> None:
     for window in found.windows:
         if window.outcome == "fail":
-            print(f"false alarm with {', '.join(window.called_new)} called new: {window.why}")
+            print(f"false alarm with {', '.join(window.called_new)} treated as new: {window.why}")
     for error in found.errors:
-        print(f"not read: {error}")
-    unclear = len(found.windows) - found.judged
-    if unclear:
+        print(f"could not read: {error}")
+    inconclusive = len(found.windows) - found.judged
+    if inconclusive:
         why = next(w.why for w in found.windows if w.outcome == "inconclusive")
-        print(f"{counted(unclear, 'window')} could not be judged, for example: {why}")
+        print(f"{counted(inconclusive, 'window')} could not be evaluated, for example: {why}")
     for gate, times in found.by_gate.items():
         print(f"  {gate}: {counted(times, 'false alarm')}")
     if found.rate is None:
-        print(f"No past window of {len(found.windows)} could be judged.")
+        print(f"None of the {len(found.windows)} past windows could be evaluated.")
         return
     bound = 1 - 0.05 ** (1 / found.judged) if not found.alarms else None
-    surely = f" (the true rate is below {bound:.1%}, with 95 % confidence)" if bound else ""
+    confidence = f" (the true rate is below {bound:.1%}, with 95 % confidence)" if bound else ""
     print(
         f"False alarms: {found.alarms} of {found.judged} past windows of "
-        f"{replay.SPAN / 60:.0f} min, {found.rate:.1%}{surely}."
+        f"{replay.SPAN / 60:.0f} min, {found.rate:.1%}{confidence}."
     )
     if kept:
         policy = session.config.policy.gates
-        held = replay.unproven(found, session.measuring.digest, policy.false_alarms, found.at)
-        print(f"They may not block: {held}" if held else "With that they may block a run.")
+        advisory_reason = replay.unproven(
+            found, session.measuring.digest, policy.false_alarms, found.at
+        )
+        print(
+            f"The checks cannot block a run: {advisory_reason}"
+            if advisory_reason
+            else "The checks can now block a run."
+        )
 
 
-# -- what holds --------------------------------------------------------------------------------
+# -- configured checks -------------------------------------------------------------------------
 
 
 @app.command
 async def gates(*, output: Output = "table", config: ConfigFile = None) -> int:
-    """List the gates that hold here: the shipped ones with this cluster's numbers, and its own.
+    """List the active metric checks, both built-in and custom, with this cluster's thresholds.
 
     For example:
 
@@ -194,7 +203,7 @@ async def gates(*, output: Output = "table", config: ConfigFile = None) -> int:
         pawl verify gates -o json
     """
     async with wiring.open_session(config, offline=True) as session:
-        held = session.measuring.gates
+        checks = session.measuring.gates
         rules = session.measuring.rules
     rows = [
         {
@@ -205,7 +214,7 @@ async def gates(*, output: Output = "table", config: ConfigFile = None) -> int:
             "query": " ".join(g.query.split()),
             "why": g.why,
         }
-        for g in held
+        for g in checks
     ]
     rows += [
         {
@@ -228,18 +237,18 @@ async def gates(*, output: Output = "table", config: ConfigFile = None) -> int:
 
 @app.command
 async def pack(
-    file: Annotated[Path, Parameter(help="The pack's file.")],
+    file: Annotated[Path, Parameter(help="The verification pack file.")],
     /,
     *,
     phase: Annotated[
-        Literal["before", "during", "after"], Parameter(help="Which of its checks.")
+        Literal["before", "during", "after"], Parameter(help="The phase whose checks to run.")
     ] = "before",
     output: Output = "table",
     config: ConfigFile = None,
 ) -> int:
     """Run the checks of a verification pack once.
 
-    Exit codes: 0 all hold, 1 one says no, 3 one could not be made, or the phase has none.
+    Exit codes: 0 all passed, 1 a check failed, 3 a check could not run or the phase has no checks.
 
     For example:
 
@@ -249,7 +258,7 @@ async def pack(
         outcomes = await session.packer(file).make(phase)
     if output == "table":
         rows = [(o.check, o.verdict, duration(o.seconds), o.why) for o in outcomes]
-        tabular.lines(rows, ("check", "verdict", "took", "what was seen"))
+        tabular.lines(rows, ("check", "verdict", "duration", "details"))
         for o in outcomes:
             if o.verdict != "pass" and o.output:
                 print(f"-- the last output of {o.check}:\n{o.output}")

@@ -1,4 +1,4 @@
-"""`pawl watch-upgrade`: another tool's upgrade under pawl's prober and gates."""
+"""`pawl watch-upgrade`: measure the user impact of an upgrade that another tool performs."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ async def watch_upgrade(
     out: Path | None = None,
     config: ConfigFile = None,
 ) -> int:
-    """Run another tool's upgrade command, measure what users notice meanwhile, and report it.
+    """Run another tool's upgrade command, measure the user impact, and write a report.
 
-    The command runs in this terminal as it would without pawl: no shell, its own output, and Ctrl-C
-    is for it. Its exit code is this command's too, and the report is written however it ends. Some
-    seconds before it begins are measured as well, with which the report compares.
+    The command runs directly in this terminal, without a shell. It prints its own output and
+    receives Ctrl-C. pawl exits with the command's exit code and writes the report even if it fails.
+    A few seconds are measured before the command starts, as the baseline for the report.
 
     For example:
 
@@ -41,32 +41,32 @@ async def watch_upgrade(
     Parameters
     ----------
     command
-        The program and its arguments, behind `--`.
+        The command and its arguments, after `--`.
     after
-        Seconds that are measured after its end: what it has left behind may still restart.
+        Seconds to keep measuring after the command exits, while components may still restart.
     out
-        Directory for report.md, .json, .html and .svg; default pawl-report-RUN.
+        The directory for report.md, .json, .html and .svg. Defaults to pawl-report-RUN.
     """
     from pawl.app.watched import open_watched
 
     if not command:
-        raise ConfigError("pawl watch-upgrade", ["give the command to run, behind `--`"])
+        raise ConfigError("pawl watch-upgrade", ["pass the command to run after `--`"])
     if not 0 <= after < math.inf:
-        raise ConfigError("--after", [f"{after:g} is no time"])
-    wanted = Foreground(command)
+        raise ConfigError("--after", [f"{after:g} is not a valid number of seconds"])
+    process = Foreground(command)
     run = new_id(time.time())
     directory = out or Path(f"pawl-report-{run}")
-    voice = Voice(sys.stderr)
+    printer = Voice(sys.stderr)
     async with open_watched(config, kubeconfig, directory) as cluster:
         code, report = await watch(
             cluster,
-            wanted,
+            process,
             run=run,
             by=who(),
             after=after,
-            says=lambda line: voice.say(f"pawl: {line}"),
+            says=lambda line: printer.say(f"pawl: {line}"),
         )
     write(report, directory)
-    voice.say(f"pawl: {report.verdict.sentence}")
-    voice.say(f"pawl: report: {directory / 'report.html'} (also .md, .json and .svg)")
+    printer.say(f"pawl: {report.verdict.sentence}")
+    printer.say(f"pawl: report: {directory / 'report.html'} (also .md, .json and .svg)")
     return code

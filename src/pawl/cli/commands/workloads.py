@@ -1,4 +1,4 @@
-"""`pawl workloads`: what runs on the nodes, what depends on what, and how each pod would move."""
+"""`pawl workloads`: show the workloads, their dependencies, and how each pod would be moved."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ def workloads(
     output: Annotated[Output, OUTPUT] = "table",
     config: ConfigFile = None,
 ) -> int:
-    """Show how each pod will leave the old nodes, and what is in the way.
+    """Show how each pod will be moved off the old nodes, and what would block the move.
 
-    Reads only. Says for each workload how it moves and what that costs, in which order, what would
-    block a drain for ever, and what does not fit on the new nodes.
+    This command is read-only. It shows the method, cost and order of each workload's move, anything
+    that would block a drain indefinitely, and the pods that do not fit on the new nodes.
 
-    Exit codes: 0 nothing in the way, 1 warnings, 2 something needs a person, 3 something was not
-    read, 4 an error. When several are true, 2 comes before 3, and 3 before 1.
+    Exit codes: 0 no problems, 1 warnings, 2 blockers that need manual action, 3 some data could not
+    be read, 4 error. If several apply, 2 takes precedence over 3, and 3 over 1.
 
     For example:
 
@@ -39,12 +39,12 @@ def workloads(
     Parameters
     ----------
     to
-        The Kubernetes version that new nodes run, a minor or a release; nodes that run it already
-        stay.
+        The Kubernetes minor or release for the new nodes. Nodes that already run it are not
+        replaced.
     node
         Replace only this node; repeatable. Default: every worker.
     surge
-        New nodes at a time, or `all`. Default: policy.limits.max_surge.
+        The number of new nodes to add at a time, or `all`. Default: policy.limits.max_surge.
     """
     from pawl.app.workloads import live, plan_moves
     from pawl.model.errors import ConfigError
@@ -52,28 +52,28 @@ def workloads(
     if surge and surge != "all" and not (surge.isdecimal() and int(surge) > 0):
         raise ConfigError("--surge", [f"{surge} is neither a number of nodes nor `all`"])
     to = _release(to)
-    seen = anyio.run(live, config)
-    at_once = (0 if surge == "all" else int(surge)) if surge else None
-    facts, made = seen.facts, plan_moves(seen, to, nodes=node, surge=at_once)
+    snapshot = anyio.run(live, config)
+    surge_size = (0 if surge == "all" else int(surge)) if surge else None
+    facts, move_plan = snapshot.facts, plan_moves(snapshot, to, nodes=node, surge=surge_size)
     match output:
         case "json" | "yaml":
             from pawl.moves import views
 
-            sys.stdout.write(document(views.document(facts, made), output))
+            sys.stdout.write(document(views.document(facts, move_plan), output))
         case "table":
             from pawl.cli.workloads_table import show
 
-            show(facts, made)
-    if made.blockers:
+            show(facts, move_plan)
+    if move_plan.blockers:
         return exit_codes.REFUSED
     if not facts.complete:
         return exit_codes.INCOMPLETE
-    warned = any(o.severity == "warning" for o in made.obstacles)
-    return exit_codes.FINDINGS if warned else exit_codes.DONE
+    has_warnings = any(o.severity == "warning" for o in move_plan.obstacles)
+    return exit_codes.FINDINGS if has_warnings else exit_codes.DONE
 
 
 def _release(text: str) -> str:
-    """Return a release as it is, and for a minor its newest known release."""
+    """Resolve a Kubernetes minor to its newest known release. Exact releases are returned as is."""
     from pawl.app.releases import known
     from pawl.compat.knowledge.rows import newest
     from pawl.compat.knowledge.store import shipped
