@@ -193,8 +193,8 @@ async def test_all_hosts_whose_keys_are_not_known_are_told_at_once(
     with pytest.raises(ConfigError) as caught:
         await asked(tmp_path, ssh, *nodes, balancer=("lb", "127.0.0.3"))
     first, second, balancer, how = caught.value.problems
-    assert first.startswith("has no key of cp-1 (127.0.0.1), which shows ssh-ed25519 SHA256:")
-    assert second.startswith("has no key of w-1 (127.0.0.2), which shows ssh-ed25519 SHA256:")
+    assert first.startswith("has no key for cp-1 (127.0.0.1), which presents ssh-ed25519 SHA256:")
+    assert second.startswith("has no key for w-1 (127.0.0.2), which presents ssh-ed25519 SHA256:")
     assert "(127.0.0.3)" in balancer
     assert "for host in 127.0.0.1 127.0.0.2 127.0.0.3; do ssh -o UserKnownHostsFile=" in how
 
@@ -203,7 +203,7 @@ async def test_a_cluster_of_another_tool_is_told_before_any_host_is_asked(
     server: SshConfig, tmp_path: Path
 ) -> None:
     nobody = replace(server, port=1)
-    with pytest.raises(Refused, match="k3s made this cluster"):
+    with pytest.raises(Refused, match="managed by k3s"):
         await asked(tmp_path, nobody, node("n", "127.0.0.1", "v1.36.0+k3s1"))
 
 

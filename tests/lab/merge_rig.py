@@ -29,7 +29,7 @@ def rolls_each_once(cluster: Cluster, forge: Forge) -> None:
     """A merge makes each member of `dev` anew on its data, and a killed runner costs nothing. The
     environment was declared with OLD."""
     before = {m.name: m.identity for m in cluster.lab.dir.machines()}
-    assert "runs these versions already" in said(forge.job("apply", "envs/dev"))
+    assert "already runs these versions" in said(forge.job("apply", "envs/dev"))
     assert before == {m.name: m.identity for m in cluster.lab.dir.machines()}, "adopted as it is"
     ids = {h: m["member_id"] for h, m in cluster.members().items()}
 
@@ -52,4 +52,4 @@ def rolls_each_once(cluster: Cluster, forge: Forge) -> None:
     assert {n for n in now if now[n].identity != before[n]} == set(cluster.hosts())
     assert all(now[host].epoch >= 1 for host in cluster.hosts()), "born with their operator's epoch"
     assert first in cluster.hosts()
-    assert "runs these versions already" in said(forge.job("apply", "envs/dev"))
+    assert "already runs these versions" in said(forge.job("apply", "envs/dev"))

@@ -146,7 +146,7 @@ def test_gitops_file_can_opt_out(entry: str, expected: str) -> None:
 
 
 def test_gitops_file_needs_a_version_besides_keep() -> None:
-    with pytest.raises(ConfigError, match="names no version"):
+    with pytest.raises(ConfigError, match="specifies no version"):
         bundle.read('{"etcd": "keep"}', "versions.json")
 
 

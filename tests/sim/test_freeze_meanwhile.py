@@ -108,7 +108,7 @@ def test_a_mistake_ends_no_run_and_is_told_once(tmp_path: Path) -> None:
             assert (await run(session, await approved(session), hook=hook, progress=Hears())).done
 
     run_virtual(go())
-    assert sum("no new freeze or window counts" in line for line in said) == 1
+    assert sum("previous windows and freezes" in line for line in said) == 1
 
 
 def test_no_other_setting_changes_under_a_run(tmp_path: Path) -> None:

@@ -90,7 +90,7 @@ async def test_a_pull_request_tells_its_plan(repo: Repo) -> None:
     head = f"commit {git.head().id[:12]}"
     assert (origin(git, folder), origin(Git(repo.at.parent), folder)) == (head, "")
     repo.write(dev=NEW)
-    assert origin(git, folder) == f"{head}, and files that are not committed"
+    assert origin(git, folder) == f"{head}, with uncommitted changes"
     said = text(replace(await propose(session, "dev"), commit=head))
     assert f"Planned from {head}." in said
     assert said.startswith("### dev: etcd 3.6.14\n")
@@ -108,7 +108,7 @@ async def test_a_pull_request_tells_its_plan(repo: Repo) -> None:
 async def test_only_what_is_merged_runs(repo: Repo) -> None:
     session, git = repo.session("dev", SimCluster()), Git(repo.at)
     repo.write(dev=NEW)
-    with pytest.raises(Refused, match="only what is merged runs"):
+    with pytest.raises(Refused, match="applies only merged changes"):
         await land(session, git, repo.at / "dev")
     repo.git("switch", "-qc", "etcd")
     repo.commit("dev: etcd 3.6.14", dev=NEW)
@@ -117,12 +117,12 @@ async def test_only_what_is_merged_runs(repo: Repo) -> None:
     session.config = replace(session.config, gitops=replace(repo.config("dev"), branch="etcd"))
     with pytest.raises(Refused, match="is not on the protected branch main"):
         await land(session, git, repo.at / "dev")
-    with pytest.raises(Refused, match="the branch trunk is not known here"):
+    with pytest.raises(Refused, match="the branch trunk is not in this checkout"):
         await land(session, git, repo.at / "dev", branch="trunk")
     session.config = replace(session.config, gitops=repo.config("dev"))
     repo.git("switch", "-q", "--detach", "main")
     repo.git("branch", "-f", "main", "etcd")
-    with pytest.raises(Refused, match=r"\(dev: etcd 3\.6\.14\) is newer and changes"):
+    with pytest.raises(Refused, match=r"\(dev: etcd 3\.6\.14\) is newer and also changes"):
         await land(session, git, repo.at / "dev")
     assert session.journal.runs() == ()
 
@@ -131,7 +131,7 @@ async def test_only_what_is_merged_runs(repo: Repo) -> None:
 async def test_dev_rolls_prod_follows_and_a_revert_says_what_it_can(repo: Repo) -> None:
     dev, git = SimCluster(), Git(repo.at)
     session = repo.session("dev", dev)
-    with pytest.raises(Refused, match="nothing has run in dev"):
+    with pytest.raises(Refused, match="dev has no runs"):
         promote(session, git, "dev", repo.config("prod"), "prod", {})
     repo.commit("dev: etcd 3.6.14", dev=NEW)
     result = await land(session, git, repo.at / "dev")
@@ -140,7 +140,7 @@ async def test_dev_rolls_prod_follows_and_a_revert_says_what_it_can(repo: Repo) 
     assert await land(session, git, repo.at / "dev") is None
 
     session.config = replace(session.config, gitops=replace(repo.config("dev"), soak=3600.0))
-    with pytest.raises(Refused, match=r"more \(gitops.soak\)"):
+    with pytest.raises(Refused, match=r"gitops.soak requires .* more"):
         promote(session, git, "dev", repo.config("prod"), "prod", {})
     session.config = replace(session.config, gitops=repo.config("dev"))
     offered = promote(session, git, "dev", repo.config("prod"), "prod", {})
@@ -191,13 +191,13 @@ async def test_a_missed_target_is_promoted_when_a_person_accepts_it_by_name(repo
         Refused, match=f"was 1,900 ms.*target: p99 ≤ 1,000 ms.*--accept '{slow}=WHY'"
     ):
         promote(session, git, "dev", to, "prod", {})
-    with pytest.raises(Refused, match="--accept 'slow': no figure of that name has missed"):
+    with pytest.raises(Refused, match="--accept 'slow': no metric or check with that name has"):
         promote(session, git, "dev", to, "prod", {slow: "old disks", "slow": "old disks"})
     offered = promote(session, git, "dev", to, "prod", {slow: "dev has *old* disks"})
     said = repo.git("log", "-1", "--format=%b", offered.branch)
     assert "Accepted by the author of this commit: dev has \\*old\\* disks" in said
     session.prober = Felt(lost=1)  # type: ignore[assignment]
-    with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*Nobody can accept"):
+    with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*cannot be accepted"):
         promote(session, git, "dev", to, "prod", {slow: "", LOST: "it was not needed"})
 
 
@@ -227,7 +227,7 @@ async def test_checks_whose_process_was_killed_have_not_passed(repo: Repo) -> No
     session.packers = (Killed(),)  # type: ignore[assignment]
     with pytest.raises(Crash):
         await make(session, result.run, "after", print)
-    with pytest.raises(Refused, match="smoke was not made to its end"):
+    with pytest.raises(Refused, match="smoke did not finish"):
         promote(session, git, "dev", repo.config("prod"), "prod", {})
 
 
@@ -245,7 +245,7 @@ async def test_what_speaks_against_a_version_holds_it_after_another_run_too(repo
 
     session.prober = FeltThen(lost=1)  # type: ignore[assignment]
     slow = {"API through the load balancer, new connections: latency": "old disks"}
-    with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*Nobody can accept"):
+    with pytest.raises(Refused, match=r"1 of 1 acknowledged etcd writes lost.*cannot be accepted"):
         promote(session, git, "dev", repo.config("prod"), "prod", slow)
     session.prober = FeltThen()  # type: ignore[assignment]
     offered = promote(session, git, "dev", repo.config("prod"), "prod", slow)
@@ -349,11 +349,11 @@ async def test_a_module_outside_of_the_folder_is_merged_too_or_refused(repo: Rep
 @pytest.mark.parametrize(
     ("written", "says"),
     [
-        ("{", "is no JSON"),
-        ("[]", "holds no names"),
-        ('{"lab": "x"}', "names no version"),
-        ('{"etcd": "3.6"}', "is no exact release"),
-        ('{"kubernetes": 1}', "is no exact release"),
+        ("{", "is not valid JSON"),
+        ("[]", "must contain a JSON object"),
+        ('{"lab": "x"}', "specifies no version"),
+        ('{"etcd": "3.6"}', "is not an exact release"),
+        ('{"kubernetes": 1}', "is not an exact release"),
     ],
 )
 @virtual

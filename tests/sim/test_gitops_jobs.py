@@ -163,7 +163,7 @@ async def test_a_revert_that_comes_while_its_merge_rolls_is_told_what_takes_it_b
     jobs.repo.commit("Revert", dev=OLD)
     session = jobs.session()
     assert f"pawl rollback {run}" in text(await propose(session, "dev"))
-    with pytest.raises(Refused, match=f"is not over.*pawl rollback {run}"):
+    with pytest.raises(Refused, match=f"is unfinished.*pawl rollback {run}"):
         await jobs.land()
     found = await find_back(session, run)
     assert found.taken.plan
@@ -184,7 +184,7 @@ async def test_what_a_person_has_ended_is_not_begun_again_by_another_merge(tmp_p
     jobs = Jobs(tmp_path)
     await given_up(jobs)
     jobs.repo.commit("prod: etcd 3.6.14", prod=NEW)  # starts the jobs of all environments
-    with pytest.raises(Refused, match=r"ana has ended its run .*: Wrong week\. \(merge"):
+    with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week\. \(merge"):
         await jobs.land()
     assert await jobs.land(again=True) == "done"
     assert await jobs.land() == ""
@@ -197,7 +197,7 @@ async def test_nor_by_a_merge_that_changes_no_version_there(tmp_path: Path) -> N
     await given_up(jobs)
     (jobs.repo.at / "dev" / ".terraform.lock.hcl").write_text("# newer\n")
     jobs.repo.commit("dev: providers")
-    with pytest.raises(Refused, match=r"ana has ended its run .*: Wrong week\. \(merge"):
+    with pytest.raises(Refused, match=r"ana aborted run .*: Wrong week\. \(merge"):
         await jobs.land()
 
 
@@ -209,7 +209,7 @@ async def test_nor_after_that_person_has_run_something_else(tmp_path: Path) -> N
     made = await planned(session, {"kubernetes": "1.37.0"})
     orders.approve(session, made, "plan", *{s.approval for s in made.steps if s.approval}, by="ana")
     assert (await run(session, made)).done
-    with pytest.raises(Refused, match="ana has ended its run"):
+    with pytest.raises(Refused, match="ana aborted run"):
         await jobs.land()
 
 
@@ -226,7 +226,7 @@ async def test_what_a_person_has_upgraded_further_is_not_taken_back_by_the_next_
     assert (await run(session, made)).done
     repo.commit("prod: etcd 3.6.14", prod=NEW)
     with pytest.raises(
-        Refused, match=r"3\.6\.14 runs, and was never merged.*apply ENVIRONMENT --again"
+        Refused, match=r"3\.6\.14, which was never merged.*apply ENVIRONMENT --again"
     ):
         await land(session, git, repo.at / "dev")
     told = text(await propose(session, "dev", repository=git))
@@ -260,7 +260,7 @@ async def test_a_way_back_that_was_cut_off_is_finished_and_not_undone(tmp_path: 
     jobs.dies("before", "replace", "etcd-2")
     with jobs.killed():
         await go_back(session, found.run, found.taken.plan, by="ana")
-    with pytest.raises(Refused, match="has taken it back"):
+    with pytest.raises(Refused, match="rolled back this upgrade"):
         await jobs.land()
     assert jobs.versions == {"3.5.33"}
 

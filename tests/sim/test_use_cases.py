@@ -180,7 +180,7 @@ async def test_a_wait_for_an_approval_outlasts_the_journals_outage(
     assert heard.results[-1]
     assert heard.results[-1].done
     asks, lost, again = heard.said
-    assert lost.startswith("waiting: It is away. Ctrl-C ends the wait")
+    assert lost.startswith("waiting: It is away. Press Ctrl-C to stop waiting")
     assert asks == again
 
 

@@ -55,7 +55,7 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["lint", "--kube-version", "soon", "."], "not a Kubernetes minor"),
         (["lint", "--kube-version", "1.37", "."  , "-o", "xml"], "xml"),
         (["nonsense"], "nonsense"),
-        (["plan", "1.37"], "`pawl plan` does not know what `1.37` means"),
+        (["plan", "1.37"], "`pawl plan` got the unexpected argument `1.37`"),
         (["plan", "--too", "1.37"], "`pawl plan --help` lists the options"),
         (["artifact", "prune", "--max-gb", "-1"], "-1 is no size"),
         (["knowledge", "removals", "--from", "abc"], "'abc' is not a Kubernetes minor"),

@@ -161,7 +161,7 @@ def test_an_etcd_of_somebody_else_on_a_worker_is_none_of_the_cluster() -> None:
 def test_a_control_plane_that_could_not_be_looked_at() -> None:
     survey = cluster(STACKED, BALANCER)
     hosts = {a: h for a, h in survey.hosts.items() if a != "10.0.0.12"}
-    with pytest.raises(Unreachable, match=r"cp-2 .* could not be looked at: no route"):
+    with pytest.raises(Unreachable, match=r"cp-2 .* could not be inspected: no route"):
         draft(replace(survey, hosts=hosts, silent={"10.0.0.12": "no route"}))
 
 
@@ -561,7 +561,7 @@ def test_a_silent_worker_stands_there_by_its_label_and_is_named() -> None:
     hosts = {a: h for a, h in survey.hosts.items() if a != "10.0.0.21"}
     data, notes = written(replace(survey, hosts=hosts))
     assert {"name": "w-1", "address": "10.0.0.21", "roles": ["worker"]} in data["hosts"]
-    assert "could not be looked at, and count as workers: w-1" in notes[0]
+    assert "could not be inspected and are assumed to be workers: w-1" in notes[0]
 
 
 @pytest.mark.parametrize(

@@ -304,7 +304,7 @@ def test_a_page_that_cannot_begin_runs_refuses_to(
         main(["serve", str(file), "--run", "--listen", "nowhere"])
     assert ended.value.code == exit_codes.ERROR
     said = capsys.readouterr().err
-    assert f"leave out --run, and start `pawl fleet work --fleet {file}` beside the page" in said
+    assert f"omit --run and start `pawl fleet work --fleet {file}` alongside the web UI" in said
 
 
 @pytest.mark.anyio
@@ -548,12 +548,12 @@ def test_what_speaks_against_a_run_is_accepted_for_a_reason(
         told = capsys.readouterr()
         return ended.value.code, told.out + told.err
 
-    assert "nothing speaks against run run-dev-1" in accepts("--why", "x")[1]
+    assert "run run-dev-1 has no problems to accept" in accepts("--why", "x")[1]
     fails()
     assert not opens()
     code, said = accepts()
     assert code == exit_codes.ERROR
-    assert "accepted for a reason" in said
+    assert "requires a reason" in said
     assert not opens()
     code, said = accepts("--why", "its own host was down", "--by", "ana")
     assert (code, opens()) == (0, True), said
@@ -582,7 +582,7 @@ def test_nobody_accepts_that_data_were_lost(tmp_path: Path) -> None:
         async with open_session(dev.file, offline=True) as session:
             doubt = against(session, dev.run)
             assert doubt is not None
-            with pytest.raises(Refused, match="Nobody can accept that"):
+            with pytest.raises(Refused, match="Data loss cannot be accepted"):
                 accept(session, doubt, by="ana", why="never mind")
 
     anyio.run(go)
@@ -628,7 +628,7 @@ def test_what_users_felt_is_known_where_nobody_measured_it(tmp_path: Path) -> No
     data = '["3 requests of api new failed."]'
     site.journal.append(Evidence(at=time.time(), run=site.run, name=AGAINST, data=data))
     [found] = anyio.run(read, load_fleet(fleet_file(tmp_path)))
-    assert found.against.startswith("3 requests of api new failed. Somebody must accept that")
+    assert found.against.startswith("3 requests of api new failed. To continue, accept this")
 
 
 def test_a_worker_reads_what_was_measured_beside_its_other_runs(tmp_path: Path) -> None:
@@ -700,4 +700,4 @@ def test_a_plan_names_clusters_whose_file_has_a_mistake(
     fleet = tmp_path / "fleet.yaml"
     fleet.write_text("clusters: [pawl.yaml]\nwaves: [{name: dev, clusters: ['*']}]\n")
     assert anyio.run(lambda: plan(fleet=fleet)) == 1
-    assert "dev-1 begins only when this is mended" in capsys.readouterr().err
+    assert "dev-1 cannot start until this is fixed" in capsys.readouterr().err

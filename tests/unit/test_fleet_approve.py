@@ -90,7 +90,7 @@ def test_points_of_no_return_are_approved_by_name(
     assert "approved etcd-last-member and control-plane-finish of 1 plan by" in out
     assert all(approved(site, site.plan, name) for name in names)
     code, out, _ = shell.approve("dev")
-    assert (code, out) == (exit_codes.DONE, "nothing of dev waits for this approval\n")
+    assert (code, out) == (exit_codes.DONE, "no plan in dev is waiting for this approval\n")
 
 
 def test_what_cannot_be_approved_is_said_with_its_remedy(
@@ -133,7 +133,7 @@ def test_a_journal_that_cannot_be_read_leaves_out_its_cluster_alone(
     holds = "dev-2 has stopped and blocks dev: The journal cannot be read."
     assert (holds in out) == (lost == "dev-2")
     [left_out] = err.splitlines()
-    assert left_out.startswith(f"pawl: left out {lost}: the journal {damaged.state}")
+    assert left_out.startswith(f"pawl: skipped {lost}: the journal {damaged.state}")
     assert left_out.endswith("until you fix this or add the cluster to `skip`.")
 
 

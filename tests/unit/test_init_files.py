@@ -24,7 +24,7 @@ def test_the_credentials_of_another_cluster_are_not_overwritten(tmp_path: Path) 
     key.write_text(PROD[2])
     assert certificate(tmp_path, ETCD, PROD) == wanted, "written anew by the same command"
     key.write_text("dev's key")
-    with pytest.raises(ConfigError, match=r"etcd-client\.key: is there already.*--force"):
+    with pytest.raises(ConfigError, match=r"etcd-client\.key: already exists.*--force"):
         certificate(tmp_path, ETCD, PROD)
     assert certificate(tmp_path, ETCD, PROD, force=True) == wanted
 

@@ -75,9 +75,9 @@ def test_every_mistake_is_told_at_once() -> None:
         ({"to": "1.37", "etcd": "3.6", "pool": "gpu"}, "--etcd 3.6: --pool leaves etcd out"),
         (
             {"to": "1.37", "strategy": ["nodes=replace"], "only": ["control-plane"]},
-            "--strategy nodes=replace: --only leaves nodes out",
+            "--strategy nodes=replace: --only excludes nodes",
         ),
-        ({"to": "1.37", "release": ["1.37=1.36.3"]}, "1.36.3 is no release of 1.37"),
+        ({"to": "1.37", "release": ["1.37=1.36.3"]}, "1.36.3 is not a release of 1.37"),
     ],
 )
 def test_options_that_contradict_each_other_are_no_plan(asked: dict[str, Any], said: str) -> None:
@@ -182,7 +182,7 @@ def test_a_saved_state_is_planned_offline(tmp_path: Path) -> None:
         replace(state, nodes=(replace(first, kubelet="v1.3x"), *others)),
     ):
         bare.write_bytes(msgspec.json.encode(changed))
-        with pytest.raises(ConfigError, match=r"not a saved state|'v1\.3x' is no version"):
+        with pytest.raises(ConfigError, match=r"not a saved state|invalid version 'v1\.3x'"):
             saved_state(bare)
 
 
@@ -212,9 +212,9 @@ def test_a_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
     file, saved = reviewer(tmp_path, state)
     first, *others = state.hosts
     for changed, why in (
-        (replace(state, cluster="prod"), "is of the cluster `prod`"),
+        (replace(state, cluster="prod"), "is for the cluster `prod`"),
         (replace(state, hosts=(replace(first, address="198.18.9.9"), *others)), "198.18.9.9"),
-        (replace(state, hosts=tuple(others)), f"{first.name} of pawl.yaml is not in it"),
+        (replace(state, hosts=tuple(others)), f"{first.name} is in pawl.yaml but not in this file"),
         (replace(state, hosts=(*state.hosts, replace(first, name="more"))), "more is in it"),
     ):
         saved.write_bytes(msgspec.json.encode(changed))
@@ -224,7 +224,7 @@ def test_a_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
 
 def test_a_version_of_the_other_project_is_a_mistake() -> None:
     """Both look alike, and one table holds the releases of both."""
-    with pytest.raises(ConfigError, match=r"--to 3\.6 is no version of Kubernetes") as caught:
+    with pytest.raises(ConfigError, match=r"--to 3\.6 is invalid: Kubernetes versions") as caught:
         goal(to="3.6", etcd="1.37.0")
     assert len(caught.value.problems) == 2
 

@@ -132,7 +132,7 @@ def test_a_run_that_is_over_takes_no_more_orders(desk: Desk, verb: str, outcome:
     desk.had("run-1", outcome)
     before = desk.journal.events("run-1")
     code, _, err = desk.pawl(verb)
-    assert (code, f"run-1 has ended already ({outcome})" in err) == (2, True)
+    assert (code, f"run-1 has already ended ({outcome})" in err) == (2, True)
     assert desk.journal.events("run-1") == before
 
 
@@ -167,7 +167,7 @@ def busy(desk: Desk) -> Iterator[FileLock]:
 
 @pytest.mark.parametrize(
     ("order", "told"),
-    [("abort", "is being ended by the pawl that runs it"), ("resume", "goes on in the pawl that")],
+    [("abort", "will be aborted by the pawl process"), ("resume", "will be resumed by the pawl process")],
 )
 def test_an_order_to_a_run_that_is_under_way_is_left_to_who_runs_it(
     desk: Desk, busy: FileLock, order: str, told: str
@@ -207,7 +207,7 @@ def test_a_run_that_stopped_names_the_command_that_does_go_on(
     screen.begins(desk.plan, frozenset())
     screen.ends(result)
     said = capsys.readouterr()
-    assert said.err == f"go on with: pawl {order} run-1\n"
+    assert said.err == f"continue with: pawl {order} run-1\n"
     assert said.out == ""  # the lines of the run have told it
     screen = RunScreen("live")
     screen.begins(desk.plan, frozenset())
@@ -244,7 +244,7 @@ def test_a_second_rollback_does_not_go_forward_again(desk: Desk, outcome: str) -
     desk.had("run-1", "failed")
     desk.had("run-1-back", outcome, back)
     code, _, err = desk.pawl("rollback", "--yes")
-    assert (code, "run-1-back, is a way back already" in err) == (2, True)
+    assert (code, "run-1-back, is already a rollback" in err) == (2, True)
     assert ("pawl resume run-1-back" in err) == (outcome == "failed")
 
 
@@ -507,7 +507,7 @@ def test_who_comes_second_leaves_the_prober_to_the_run_that_has_the_cluster(desk
 
 
 def test_a_prober_that_cannot_start_names_the_way_without(desk: Desk) -> None:
-    with pytest.raises(PawlError, match=r"did not start\.\nTo go without measuring: --no-probe"):
+    with pytest.raises(PawlError, match=r"did not start\.\nTo run without the prober, pass --no-probe"):
         _measures(desk, desk.plan, "done", Prober("the prober did not start."))
     assert desk.journal.runs() == ()
 
@@ -516,7 +516,7 @@ def test_a_prober_that_cannot_start_holds_up_no_way_back(desk: Desk) -> None:
     back = _way_back(desk.plan)
     desk.journal.save_plan(back)
     told = _measures(desk, back, "done", Prober("the prober did not start."))
-    assert told == ["not measured: the prober did not start."]
+    assert told == ["continuing without the prober: the prober did not start."]
     assert desk.journal.runs() == ("run-1",)
 
 
@@ -536,7 +536,7 @@ def test_no_runs_are_a_sentence(desk: Desk) -> None:
     assert desk.pawl("runs") == (0, "", "no run yet; `pawl run` starts one\n")
     assert desk.pawl("runs", "-o", "json")[1].strip() == "[]"
     (desk.at / "pawl.yaml").write_text(CONFIG.replace("cluster: test", "cluster: renamed"))
-    assert "no run yet of renamed; runs of test lie beside it" in desk.pawl("runs")[2]
+    assert "no run yet for renamed (there are journals for test)" in desk.pawl("runs")[2]
 
 
 def test_an_approval_names_what_is_typed_next(desk: Desk) -> None:
@@ -553,8 +553,8 @@ def test_an_approval_names_what_is_typed_next(desk: Desk) -> None:
 @pytest.mark.parametrize(
     ("outcome", "told"),
     [
-        ("failed", "go on with: pawl resume run-1\n"),
-        ("interrupted", "go on with: pawl run run-1\n"),
+        ("failed", "continue with: pawl resume run-1\n"),
+        ("interrupted", "continue with: pawl run run-1\n"),
         ("done", ""),
     ],
 )

@@ -26,7 +26,7 @@ def test_a_silent_cluster_is_no_refusal() -> None:
         return ClusterState(cluster="c", taken_at=0.0, unread=(lost,))
 
     observer: Any = SimpleNamespace(observe=observe)
-    with pytest.raises(Unreachable, match="name them with --new") as told:
+    with pytest.raises(Unreachable, match="list them with --new") as told:
         anyio.run(new_and_old, observer, None)
     assert exit_code(told.value) == 3
 
@@ -39,5 +39,5 @@ def test_nothing_to_judge_by_and_a_gate_that_is_none_are_mistakes() -> None:
     configured = replace(configured, metrics=MetricsConfig(url="https://127.0.0.1:1"))
     measuring = Measuring(configured, nobody, nobody, AsyncExitStack())
     assert [g.name for g in measuring.demand(["http-latency"]).gates] == ["http-latency"]
-    with pytest.raises(ConfigError, match="no gate is called cpuu; known: "):
+    with pytest.raises(ConfigError, match="unknown metric check cpuu; known: "):
         measuring.demand(["cpuu"])

@@ -175,7 +175,7 @@ def test_the_exit_code_is_the_command_s_and_a_silent_api_ends_nothing() -> None:
     prober = FakeProber()
     code, made, told = _watch((sys.executable, "-c", "raise SystemExit(9)"), prober, Api(1))
     assert (code, made.outcome, prober.calls) == (9, "failed", ["start", "stop"])
-    assert "what runs was not read: nothing answers" in told
+    assert "could not read the cluster state: nothing answers" in told
 
 
 def test_nothing_begins_where_nothing_can_be_measured(tmp_path: Path) -> None:

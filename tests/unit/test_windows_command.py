@@ -78,7 +78,7 @@ def test_what_cannot_be_read_for_a_while_ends_no_run_that_waits_for_its_window(
     with pytest.raises(KeyboardInterrupt):
         anyio.run(go)
     why = f"the journal {journal} cannot be" if lost == "journal" else "did you mean `hosts`?"
-    assert said[1].startswith("waiting until this is mended: ")
+    assert said[1].startswith("waiting until this is fixed: ")
     assert why in said[1]
     assert all(said[n].startswith("waiting: No maintenance window is open.") for n in (0, 2))
 
@@ -110,7 +110,7 @@ def test_whoever_ends_a_wait_hears_how_to_go_on(
     assert process.stderr is not None
     assert process.stderr.readline().startswith("waiting: ")
     process.send_signal(signal.SIGTERM)
-    assert "pawl: stopped; to go on, give the same command again\n" in process.stderr.read()
+    assert "pawl: stopped; to continue, run the same command again\n" in process.stderr.read()
     assert process.wait() == 130
 
 
@@ -157,7 +157,7 @@ def test_a_signal_in_a_callback_of_python_is_not_lost() -> None:
     )
     assert ended.returncode == 130
     assert "Exception ignored" in ended.stderr
-    assert ended.stderr.endswith("pawl: stopped; to go on, give the same command again\n")
+    assert ended.stderr.endswith("pawl: stopped; to continue, run the same command again\n")
 
 
 def test_an_order_to_run_now_needs_a_reason(

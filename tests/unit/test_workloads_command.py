@@ -46,7 +46,7 @@ def test_exit_codes(
     serve(monkeypatch, cluster_of((CASES / f"{case}.yaml").read_text()))
     assert workloads(surge="all") == code
     said = capsys.readouterr().out
-    assert "What blocks for ever" in said
+    assert "Permanent blockers" in said
     assert "PAWL-W119" in said or case != "pod-no-probe"
 
 

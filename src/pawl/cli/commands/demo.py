@@ -1,8 +1,8 @@
-"""`pawl demo`: the whole job on a real cluster, as the commands that a person would type.
+"""`pawl demo`: an end-to-end upgrade of a real test cluster, using the regular commands.
 
-The demo has no code path of its own: it runs the public commands one after another, each as a child
-process, and shows each before it runs. Ctrl-C goes to the command in the foreground, which stops
-safely; then the lab is taken down. Running it again at once works.
+The demo has no upgrade logic of its own. It prints each public command and runs it as a child
+process. Ctrl-C is forwarded to the current command, which stops safely, and the test cluster is
+then deleted. The demo can be restarted immediately.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ from pawl.model.version import Minor
 
 
 class Stopped(Exception):
-    """A child ended with a code other than 0, or a signal asked the demo to end."""
+    """A command in the demo exited with a nonzero code, or the demo received a signal."""
 
     def __init__(self, code: int) -> None:
         self.code = code
 
 
 class Narrator:
-    """Shows a command, runs it, and remembers how long each took."""
+    """Prints and runs the demo's commands, and tracks the elapsed time."""
 
     def __init__(self) -> None:
         self.began = time.monotonic()
@@ -62,7 +62,7 @@ class Narrator:
     ) -> tuple[int, str]:
         """Print and run a command, and return its exit code and captured standard error.
 
-        `first` raises the command's CPU priority, as if it had a machine of its own.
+        `first` raises the command's CPU priority, to approximate a dedicated workstation.
         """
         print(f"$ {program} {shlex.join(words)}", flush=True)
         command = [sys.executable, "-m", "pawl"] if program == "pawl" else [program]
@@ -72,7 +72,7 @@ class Narrator:
             stderr=subprocess.PIPE if capture_errors else None,
         )
         if first:
-            with suppress(OSError):  # a container may not, or Linux does not share by session
+            with suppress(OSError):  # not permitted in some containers, or autogroup is disabled
                 os.setpriority(os.PRIO_PROCESS, self.child.pid, -10)
                 Path(f"/proc/{self.child.pid}/autogroup").write_text("-10")
         errors = (self.child.communicate()[1] or b"").decode(errors="replace")
@@ -95,11 +95,11 @@ class Narrator:
                 raise Stopped(130)
             self.child.send_signal(signal.SIGINT)
 
-        before = {s: signal.signal(s, forward) for s in (signal.SIGINT, signal.SIGTERM)}
+        previous_handlers = {s: signal.signal(s, forward) for s in (signal.SIGINT, signal.SIGTERM)}
         try:
             yield
         finally:
-            for number, handler in before.items():
+            for number, handler in previous_handlers.items():
                 signal.signal(number, handler)
 
 
@@ -120,17 +120,17 @@ def demo(
     For example:
 
         pawl demo
-        pawl demo --keep              # leaves the lab for you to look around
+        pawl demo --keep              # keep the cluster, so you can explore it
         pawl demo --from 1.36 --to 1.37
         pawl demo --layout systemd    # components as units; workers are replaced
 
     Parameters
     ----------
     name
-        The lab's name; several demos may run side by side under different names.
+        The name of the lab. Several demos can run in parallel under different names.
     layout
-        How the cluster is laid out: by kubeadm, with static pods and packages, or as plain binaries
-        in systemd units, with a Prometheus beside it.
+        `kubeadm` uses static pods and packages. `systemd` uses standalone binaries in systemd
+        units, and adds a Prometheus server.
     from_
         The initial Kubernetes version. By default the demo uses the newest pair of minor versions
         that needs no Kubernetes build.
@@ -141,15 +141,15 @@ def demo(
     etcd_to
         The target etcd version. The default depends on the layout and on Kubernetes.
     workers
-        How many worker machines.
+        The number of worker machines.
     node_strategy
-        `replace` makes new machines, `in-place` switches the kubelet on the old ones. kubeadm's are
-        upgraded in place.
+        `replace` creates new machines, and `in-place` upgrades the kubelet on the existing ones.
+        The kubeadm layout is always upgraded in place.
     keep
-        Leave the lab running afterwards.
+        Leave the lab running afterward.
     """
     if os.geteuid() != 0:
-        raise PawlError("the demo makes machines and network namespaces: run it as root")
+        raise PawlError("the demo creates machines and network namespaces, so run it as root")
     if layout == "kubeadm" and node_strategy == "replace":
         raise PawlError("--node-strategy replace requires --layout systemd")
     releases = choose(from_, to, lambda: anyio.run(lab_store().prebuilt_releases))
@@ -170,12 +170,12 @@ def demo(
             code = stopped.code
             print(f"\nthe demo stopped (exit code {code})", file=sys.stderr)
     if keep:
-        print(f"\nthe lab stays: `pawl lab status --name {name}`, `pawl lab down --name {name}`")
+        print(f"\nthe lab was kept: `pawl lab status --name {name}`, `pawl lab down --name {name}`")
         return code
     narrator.title("Clean up")
     narrator.stopping = False
     config = LabDir(default_root(), name).config
-    if config.exists():  # an interrupted run leaves its prober on for whoever resumes it
+    if config.exists():  # an interrupted run leaves its prober running, so it can be resumed
         narrator.run("probe", "stop", "--config", str(config), may_fail=True)
     narrator.run("lab", "down", "--name", name, may_fail=True)
     return code
@@ -239,15 +239,18 @@ def _upgrade(
         *intermediate_releases(releases.source, releases.target),
         *("--strategy", f"nodes={node_strategy}", "--out", str(plan)),
     )
-    made = json.loads(plan.read_text())
-    digest, gates = made["digest"], [s["approval"] for s in made["steps"] if s.get("approval")]
+    plan_data = json.loads(plan.read_text())
+    digest, approvals = (
+        plan_data["digest"],
+        [s["approval"] for s in plan_data["steps"] if s.get("approval")],
+    )
     narrator.title("Approve the plan (the demo does this for you)")
-    narrator.run("approve", digest[:12], "plan", *dict.fromkeys(gates), "--config", config)
+    narrator.run("approve", digest[:12], "plan", *dict.fromkeys(approvals), "--config", config)
     narrator.title("Run the upgrade while the prober measures user impact")
-    in_place = node_strategy == "in-place"  # else it starts machines
+    in_place = node_strategy == "in-place"  # otherwise the command starts machines
     narrator.run("run", digest[:12], "--config", config, first=in_place)
     narrator.title("Print the report")
-    # Its exit code is a verdict on this machine's figures, not on whether the demo worked.
+    # The report's exit code depends on this machine's performance, not on whether the demo worked.
     out = str(Path.cwd() / f"pawl-report-{name}")
     narrator.run("report", "--config", config, "--out", out, may_fail=True)
     sections = (Path(out) / "report.md").read_text().split("\n## ")

@@ -1,4 +1,4 @@
-"""`pawl lab`: a real cluster of VM-like machines on this machine."""
+"""`pawl lab`: create and manage a local test cluster that consists of VM-like machines."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from pawl.lab.versions import resolve
 from pawl.model.errors import ConfigError
 from pawl.model.version import Minor
 
-Name = Annotated[str, Parameter(name="--name", help="Which lab.")]
-Machine = Annotated[str, Parameter(help="Its name.")]
+Name = Annotated[str, Parameter(name="--name", help="The name of the lab.")]
+Machine = Annotated[str, Parameter(help="The name of the machine.")]
 
 DEFAULT = "lab"
 K8S_DEFAULT = ("kubernetes", "1.36")
@@ -32,11 +32,11 @@ ETCD_DEFAULT = ("etcd", "3.5")
 app = App(
     name="lab",
     help=(
-        "A real cluster on this machine: systemd hosts with real etcd, Kubernetes, containerd and "
-        "HAProxy, each with its own SSH server, address and disks. Needs root."
+        "Manage a lab, a local test cluster of systemd hosts that run real etcd, Kubernetes, "
+        "containerd and HAProxy. Each host has its own SSH server, address and disks. Needs root."
     ),
 )
-machine = App(name="machine", help="Single machines of a lab.")
+machine = App(name="machine", help="Manage the individual machines of a lab.")
 app.command(machine)
 
 
@@ -63,27 +63,29 @@ def up(
         tuple[str, ...], Parameter(help="etcd upgrade target for the mirror.", negative=())
     ] = (),
     layout: Annotated[
-        Layout, Parameter(help="Binaries and units, or made by kubeadm, or by kubespray.")
+        Layout, Parameter(help="Install with plain systemd units (pawl), kubeadm or kubespray.")
     ] = "pawl",
-    topology: Annotated[Topology, Parameter(help="etcd on own machines, or stacked.")] = "external",
-    control_planes: Annotated[int, Parameter(help="How many machines.")] = 3,
-    etcd_members: Annotated[int, Parameter(help="External topology only.")] = 3,
-    workers: Annotated[int, Parameter(help="How many machines.")] = 3,
+    topology: Annotated[
+        Topology, Parameter(help="Run etcd on dedicated machines or on the control plane nodes.")
+    ] = "external",
+    control_planes: Annotated[int, Parameter(help="The number of control plane nodes.")] = 3,
+    etcd_members: Annotated[int, Parameter(help="The number of external etcd members.")] = 3,
+    workers: Annotated[int, Parameter(help="The number of worker nodes.")] = 3,
     cri_o: Annotated[
-        int, Parameter(help="Control planes of kubeadm with CRI-O, not containerd: the last ones.")
+        int, Parameter(help="Use CRI-O, not containerd, on the last N kubeadm control plane nodes.")
     ] = 0,
     crictl: Annotated[
         bool, Parameter(help="Install crictl on kubeadm nodes. Optional from Kubernetes 1.32.")
     ] = True,
     encryption: Annotated[bool, Parameter(help="Encrypt Secrets at rest.", negative=())] = False,
     monitoring: Annotated[
-        bool, Parameter(help="A Prometheus on a machine of its own.", negative=())
+        bool, Parameter(help="Run Prometheus on a dedicated machine.", negative=())
     ] = False,
-    scrape: Annotated[float, Parameter(help="Seconds between two of its readings.")] = 5.0,
+    scrape: Annotated[float, Parameter(help="The Prometheus scrape interval in seconds.")] = 5.0,
 ) -> None:
-    """Raise a lab; after an interruption, or with a broken machine, fix it.
+    """Create a lab, or repair one that was interrupted or has a broken machine.
 
-    A lab that exists keeps what it was made with.
+    An existing lab keeps its original settings.
 
     For example:
 
@@ -108,7 +110,7 @@ def up(
         problems.append(f"--scrape {scrape:g}: must be from 1 to 60 seconds")
     if layout != "pawl":
         problems += [
-            f"--{option}: there is none with --layout {layout}"
+            f"--{option}: not supported with --layout {layout}"
             for option, given in (("encryption", encryption), ("monitoring", monitoring))
             if given
         ]
@@ -126,7 +128,7 @@ def up(
     if problems:
         raise ConfigError("pawl lab up", problems)
     etcd = etcd or (ETCD_DEFAULT[1] if layout == "pawl" else default_etcd(kubernetes))
-    wanted = LabSpec(
+    spec = LabSpec(
         name=name,
         index=0,
         versions={"kubernetes": kubernetes, "etcd": resolve("etcd", etcd)},
@@ -140,14 +142,14 @@ def up(
         scrape=scrape if monitoring else 0.0,
     )
     if layout != "pawl":
-        wanted = by_kubeadm(wanted, layout, to=to, etcd_to=etcd_to)
+        spec = by_kubeadm(spec, layout, to=to, etcd_to=etcd_to)
     lab = open_lab(name)
     if name in labs(default_root()):
-        for line in kept(lab.spec, wanted):
+        for line in kept(lab.spec, spec):
             print(line, file=sys.stderr)
     else:
-        prefetch(wanted)
-    lab.up(wanted)
+        prefetch(spec)
+    lab.up(spec)
 
 
 SETTINGS = (
@@ -166,36 +168,43 @@ SETTINGS = (
 
 
 def kept(there: LabSpec, wanted: LabSpec) -> list[str]:
-    """Return a sentence for each setting that an existing lab has and that was asked otherwise.
+    """Return a warning for each requested setting that differs from the existing lab's value.
 
-    Settings left at their default were not asked for.
+    Settings left at their default are not treated as requested.
     """
-    plain = LabSpec(
+    defaults = LabSpec(
         name="", index=0, versions={p: resolve(p, v) for p, v in (K8S_DEFAULT, ETCD_DEFAULT)}
     )
-    found = [
-        (name.replace("_", "-"), getattr(wanted, name), getattr(there, name), getattr(plain, name))
+    settings = [
+        (
+            name.replace("_", "-"),
+            getattr(wanted, name),
+            getattr(there, name),
+            getattr(defaults, name),
+        )
         for name in SETTINGS
     ]
-    found += [(p, wanted.versions[p], there.versions[p], plain.versions[p]) for p in plain.versions]
+    settings += [
+        (p, wanted.versions[p], there.versions[p], defaults.versions[p]) for p in defaults.versions
+    ]
     return [
-        f"lab {wanted.name} exists and keeps what it was made with: {name} {is_}, and not {asked}"
-        for name, asked, is_, default in found
-        if asked not in (is_, default)
+        f"lab {wanted.name} already exists and keeps its setting {name} {actual}; ignoring {value}"
+        for name, value, actual, default in settings
+        if value not in (actual, default)
     ]
 
 
 @app.command
 def down(*, name: Name = DEFAULT) -> None:
-    """Take a lab down: no process, namespace, mount or file of it stays.
+    """Delete a lab, including all of its processes, namespaces, mounts and files.
 
     For example:
 
         pawl lab down --name small
     """
-    there = name in labs(default_root())
-    open_lab(name).down()  # also what a lab without a record has left behind
-    if not there:
+    existed = name in labs(default_root())
+    open_lab(name).down()  # also cleans up after a lab whose record is missing
+    if not existed:
         print(f"there was no lab {name!r} (labs: {_known()})", file=sys.stderr)
 
 
@@ -205,7 +214,7 @@ def _known() -> str:
 
 @app.command(name="list")
 def list_(*, output: Output = "table") -> None:
-    """List the labs of this machine.
+    """List the labs on this machine.
 
     For example:
 
@@ -223,16 +232,16 @@ def list_(*, output: Output = "table") -> None:
             }
         )
     if not rows:
-        print("no labs; `pawl lab up` makes one", file=sys.stderr)
+        print("no labs; `pawl lab up` creates one", file=sys.stderr)
     if rows or output != "table":
         _print(rows, output)
 
 
 @app.command
 def status(*, name: Name = DEFAULT, output: Output = "table") -> int:
-    """Show whether each machine runs and serves. Exit code 1 if one does not.
+    """Show whether each machine is running and serving. The exit code is 1 if any is not.
 
-    Versions are those of the machine's image; what really runs is told by `pawl status`.
+    The versions shown are those of the machine images. `pawl status` shows the running versions.
 
     For example:
 
@@ -274,7 +283,7 @@ def ssh(
     host: Annotated[str, Parameter(help="Name of the machine.")],
     /,
     *command: Annotated[
-        str, Parameter(allow_leading_hyphen=True, help="What to run there; a shell without it.")
+        str, Parameter(allow_leading_hyphen=True, help="The command to run. Defaults to a shell.")
     ],
     name: Name = DEFAULT,
 ) -> None:
@@ -287,21 +296,21 @@ def ssh(
     """
     lab = open_lab(name)
     address = lab.machine(host).address()
-    words = ["ssh", "-i", str(lab.dir.ssh / "id_ed25519")]
-    words += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
-    words += ["-o", "IdentitiesOnly=yes", "-o", "StrictHostKeyChecking=yes", f"root@{address}"]
-    os.execvp("ssh", [*words, "--", *command] if command else words)
+    argv = ["ssh", "-i", str(lab.dir.ssh / "id_ed25519")]
+    argv += ["-o", f"UserKnownHostsFile={lab.dir.ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
+    argv += ["-o", "IdentitiesOnly=yes", "-o", "StrictHostKeyChecking=yes", f"root@{address}"]
+    os.execvp("ssh", [*argv, "--", *command] if command else argv)
 
 
 @app.command
 def load(
     *,
     name: Name = DEFAULT,
-    rate: Annotated[int, Parameter(help="Requests a second and workload, at most 200.")] = 20,
-    seconds: Annotated[float, Parameter(help="How long.")] = 10.0,
+    rate: Annotated[int, Parameter(help="Requests per second per workload, at most 200.")] = 20,
+    seconds: Annotated[float, Parameter(help="The duration in seconds.")] = 10.0,
     output: Output = "table",
 ) -> int:
-    """Send bounded traffic to the workloads. Exit code 1 if a request failed.
+    """Send rate-limited traffic to the lab's workloads. The exit code is 1 if a request failed.
 
     For example:
 
@@ -311,8 +320,9 @@ def load(
         raise ConfigError(
             "pawl lab load",
             [
-                f"--rate {rate} --seconds {seconds:g}: from 1 to {traffic.MAX_RATE} requests a "
-                "second (the lab shares this machine with them), for more than 0 seconds"
+                f"--rate {rate} --seconds {seconds:g}: the rate must be from 1 to "
+                f"{traffic.MAX_RATE} requests per second (the load generator shares this machine "
+                "with the lab), and the duration must be greater than 0"
             ],
         )
     found = anyio.run(lambda: traffic.send(open_lab(name).spec, rate=rate, seconds=seconds))
@@ -324,9 +334,9 @@ def _image(
     kubernetes: str | None, etcd: str | None, flag: tuple[str, ...] | None
 ) -> tuple[dict[str, str], dict[str, tuple[str, ...]] | None]:
     versions = {
-        product: resolve(product, asked)
-        for product, asked in (("kubernetes", kubernetes), ("etcd", etcd))
-        if asked
+        product: resolve(product, version)
+        for product, version in (("kubernetes", kubernetes), ("etcd", etcd))
+        if version
     }
     if flag is None:
         return versions, None
@@ -339,8 +349,12 @@ def _image(
     return versions, flags
 
 
-Kubernetes = Annotated[str | None, Parameter(name="--kubernetes", help="Version of its image.")]
-Etcd = Annotated[str | None, Parameter(name="--etcd", help="Version of its image.")]
+Kubernetes = Annotated[
+    str | None, Parameter(name="--kubernetes", help="The Kubernetes version of the machine image.")
+]
+Etcd = Annotated[
+    str | None, Parameter(name="--etcd", help="The etcd version of the machine image.")
+]
 Flag = Annotated[
     tuple[str, ...] | None,
     Parameter(name="--flag", help="COMPONENT:--flag=value, as cloud-init sets it.", negative=()),
@@ -352,14 +366,14 @@ def add(
     machine_name: Machine,
     /,
     *,
-    role: Annotated[LabRole, Parameter(help="What it shall be.")],
-    pool: Annotated[str, Parameter(help="Of its node.")] = "default",
+    role: Annotated[LabRole, Parameter(help="The role of the machine.")],
+    pool: Annotated[str, Parameter(help="The node pool to join.")] = "default",
     name: Name = DEFAULT,
     kubernetes: Kubernetes = None,
     etcd: Etcd = None,
     flag: Flag = None,
 ) -> None:
-    """Add a machine. It comes up by itself; an API server must still enter the load balancer.
+    """Add and start a machine. A new API server is not added to the load balancer automatically.
 
     For example:
 
@@ -378,12 +392,12 @@ def replace(
     kubernetes: Kubernetes = None,
     etcd: Etcd = None,
     flag: Flag = None,
-    epoch: Annotated[int, Parameter(help="Of the pawl process that makes it.")] = 0,
+    epoch: Annotated[int, Parameter(help="The fencing epoch of the calling pawl process.")] = 0,
     blank_disk: Annotated[
-        bool, Parameter(help="Lose the data disk too: a fault to test.", negative=())
+        bool, Parameter(help="Also erase the data disk, to test that failure.", negative=())
     ] = False,
 ) -> None:
-    """Delete a machine and make it again: same name, address and data disk.
+    """Delete a machine and recreate it with the same name, address and data disk.
 
     For example:
 
@@ -417,7 +431,7 @@ def power_off(
     *,
     name: Name = DEFAULT,
     gracefully: Annotated[
-        bool, Parameter(help="Press the power button instead of pulling the plug.", negative=())
+        bool, Parameter(help="Shut down cleanly instead of cutting the power.", negative=())
     ] = False,
 ) -> None:
     """Cut a machine's power.
@@ -431,7 +445,7 @@ def power_off(
 
 @machine.command(name="power-on")
 def power_on(machine_name: Machine, /, *, name: Name = DEFAULT) -> None:
-    """Start a machine that is off; returns when its SSH server answers.
+    """Start a powered-off machine, and wait until its SSH server responds.
 
     For example:
 
@@ -442,7 +456,7 @@ def power_on(machine_name: Machine, /, *, name: Name = DEFAULT) -> None:
 
 @machine.command
 def reboot(machine_name: Machine, /, *, name: Name = DEFAULT) -> None:
-    """Cut a machine's power and start it; for an orderly reboot use `pawl lab ssh NAME reboot`.
+    """Power-cycle a machine. For a clean reboot, use `pawl lab ssh NAME reboot`.
 
     For example:
 
