@@ -192,7 +192,7 @@ def test_hosts_that_are_reached_at_other_addresses_only(tmp_path: Path) -> None:
     )
     key.chmod(0o600)
     kubeconfig.chmod(0o600)
-    with pytest.raises(Unreachable, match=r"--jump ops@127\.0\.0\.9 may lead to these"):
+    with pytest.raises(Unreachable, match=r"--jump ops@127\.0\.0\.9 to reach the cluster"):
         init(
             kubeconfig=kubeconfig,
             inventory=inventory,

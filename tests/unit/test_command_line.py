@@ -57,17 +57,17 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["nonsense"], "nonsense"),
         (["plan", "1.37"], "`pawl plan` got the unexpected argument `1.37`"),
         (["plan", "--too", "1.37"], "`pawl plan --help` lists the options"),
-        (["artifact", "prune", "--max-gb", "-1"], "-1 is no size"),
+        (["artifact", "prune", "--max-gb", "-1"], "-1 is not a valid size"),
         (["knowledge", "removals", "--from", "abc"], "'abc' is not a Kubernetes minor"),
         (["probe", "start", "--max-hours", "0"], "0 is not greater than 0"),
         (["workloads", "--to", "1.x"], "1.x is neither a release"),
         (["workloads", "--to", "1.99"], "nor a minor that pawl knows"),
         (["verify", "--days", "nan"], "--days nan: more than 0"),
-        (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: more than 0"),
+        (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: must be greater than 0"),
         (["scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),
         (["inventory", "--audit-days", "nan"], "--audit-days nan"),
-        (["lab", "load", "--rate", "900"], "from 1 to 200 requests a second"),
-        (["watch-upgrade", "--after", "5"], "give the command to run, behind `--`"),
+        (["lab", "load", "--rate", "900"], "from 1 to 200 requests per second"),
+        (["watch-upgrade", "--after", "5"], "pass the command to run after `--`"),
         (["watch-upgrade", "--", "kubeadmm", "--yes", "-c", "x"], "no program 'kubeadmm'"),
     ],
 )  # fmt: skip
@@ -111,7 +111,7 @@ def test_without_an_ssh_key_the_options_are_named_and_no_pawl_yaml(tmp_path: Pat
         capture_output=True, text=True, check=False, cwd=tmp_path,
         env=dict(os.environ, HOME=str(tmp_path)),
     )  # fmt: skip
-    assert (done.returncode, "--ssh-key FILE, or --ssh-agent" in done.stderr) == (4, True)
+    assert (done.returncode, "--ssh-key FILE or --ssh-agent" in done.stderr) == (4, True)
 
 
 def test_several_kubeconfigs_are_told_with_the_command_that_merges_them(

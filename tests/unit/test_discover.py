@@ -299,11 +299,11 @@ def test_kubesprays_second_etcd_for_events_is_left_alone(first: bool) -> None:
     data, notes = written(replace(survey, hosts=hosts))
     assert data["layout"]["programs"]["etcd"] == WAYS["etcd"]
     assert data["etcd"]["data_dir"] == "/srv"
-    assert [n for n in notes if n.startswith("etcd-events.service on cp-1, cp-2 is another")]
+    assert [n for n in notes if n.startswith("etcd-events.service on cp-1, cp-2 is a separate")]
     for port, others in ((2379, urls), (2383, urls.replace("2379", "4001"))):
         main = replace(KUBESPRAY_ETCD, flags=(*KUBESPRAY_ETCD.flags, others))
         hosts = {a: with_both(h, port) for a, h in survey.hosts.items()}
-        with pytest.raises(Refused, match="do not tell which one the API servers ask") as refused:
+        with pytest.raises(Refused, match="do not identify which instance the API") as refused:
             draft(replace(survey, hosts=hosts))
         assert "etcd on cp-1 runs neither" not in str(refused.value)
         assert "different" not in str(refused.value)
@@ -426,7 +426,7 @@ def test_hosts_whose_kubelet_is_an_rpm_package() -> None:
 def test_without_a_balancer() -> None:
     data, notes = written(cluster(STACKED, endpoint_addresses=("10.0.0.12",)))
     assert "load_balancer" not in data
-    assert "the API's endpoint is cp-2 itself" in notes[0]
+    assert "the API endpoint is cp-2 itself" in notes[0]
 
 
 def test_a_control_plane_by_its_public_address_is_no_balancer() -> None:
@@ -435,7 +435,7 @@ def test_a_control_plane_by_its_public_address_is_no_balancer() -> None:
     hosts = survey.hosts | {"203.0.113.9": survey.hosts["10.0.0.12"]}
     data, notes = written(replace(survey, hosts=hosts))
     assert "load_balancer" not in data
-    assert "the API's endpoint is cp-2 itself" in notes[0]
+    assert "the API endpoint is cp-2 itself" in notes[0]
 
 
 def test_nodes_with_a_proxy_of_their_own() -> None:
@@ -444,12 +444,12 @@ def test_nodes_with_a_proxy_of_their_own() -> None:
     worker = replace(survey.hosts["10.0.0.21"], asks="https://localhost:6443")
     data, notes = written(replace(survey, hosts=survey.hosts | {"10.0.0.21": worker}))
     assert data["load_balancer"] == {"kind": "local", "detection_time": 30}
-    assert "whoever else connects to cp-1 itself waits" in notes[0]
+    assert "connect directly to cp-1 will see downtime" in notes[0]
 
 
 @pytest.mark.parametrize(
     ("silent", "said"),
-    [({"10.0.0.10": "it refused root"}, "it refused root"), ({}, "nobody could look at it")],
+    [({"10.0.0.10": "it refused root"}, "it refused root"), ({}, "the host could not be inspected")],
 )
 def test_a_balancer_that_pawl_cannot_drive(silent: dict[str, str], said: str) -> None:
     data, notes = written(cluster(STACKED, silent=silent))
@@ -485,7 +485,7 @@ def test_an_address_that_moves_between_control_planes() -> None:
     survey = cluster(STACKED)
     plane = replace(survey.hosts["10.0.0.13"], addresses=("10.0.0.13", "10.0.0.10"))
     _, notes = written(replace(survey, hosts=survey.hosts | {"10.0.0.13": plane}))
-    assert "moves between control planes (cp-3 has it now)" in notes[0]
+    assert "moves between control plane nodes (currently on cp-3)" in notes[0]
 
 
 @pytest.mark.parametrize("mover", ["keepalived.service", "/etc/kubernetes/manifests/kube-vip.yml"])
@@ -495,7 +495,7 @@ def test_an_address_that_pawl_can_move(mover: str) -> None:
     hosts["10.0.0.13"] = replace(hosts["10.0.0.13"], addresses=("10.0.0.13", "10.0.0.10"))
     data, notes = written(replace(survey, hosts=hosts))
     assert data["load_balancer"] == {"kind": "address", "address": "10.0.0.10", "mover": mover}
-    assert "which cp-3 has now" in notes[0]
+    assert "currently on cp-3" in notes[0]
     ingress = HAPROXY.replace("6443", "443")
     behind = replace(hosts["10.0.0.13"], balancer_file="/etc/haproxy/haproxy.cfg", balancer=ingress)
     beside = written(replace(survey, hosts=hosts | {"10.0.0.13": behind}))
@@ -522,10 +522,10 @@ def test_a_balancer_on_each_control_plane_behind_an_address_that_nobody_is_seen_
     ("change", "said"),
     [
         ({"balancer": HAPROXY.replace("admin", "user")}, "has no `stats socket PATH level admin`"),
-        ({"balancer": HAPROXY.replace("10.0.0.11", "10.9.9.9")}, "has a control plane with port"),
-        ({"balancer": HAPROXY.replace("6443", "443")}, "has a control plane with port 6443"),
+        ({"balancer": HAPROXY.replace("10.0.0.11", "10.9.9.9")}, "lists a control plane node on port"),
+        ({"balancer": HAPROXY.replace("6443", "443")}, "lists a control plane node on port 6443"),
         ({"socat": False}, "`socat` is not installed"),
-        ({"balancer_file": ""}, "no HAProxy runs there"),
+        ({"balancer_file": ""}, "HAProxy does not run as a systemd unit"),
     ],
 )  # fmt: skip
 def test_a_haproxy_that_cannot_be_driven_says_why(change: dict[str, Any], said: str) -> None:
@@ -553,7 +553,7 @@ def test_the_backend_of_the_api_among_others_of_the_same_machines() -> None:
     assert notes == ()
     lb = replace(lb, mover="keepalived.service")
     _, notes = written(cluster(STACKED, {"10.0.0.10": lb}))
-    assert "keepalived.service may move 10.0.0.10 to another machine" in notes[0]
+    assert "keepalived.service may move 10.0.0.10 to another host" in notes[0]
 
 
 def test_a_silent_worker_stands_there_by_its_label_and_is_named() -> None:

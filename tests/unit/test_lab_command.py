@@ -44,7 +44,7 @@ def test_a_machine_of_no_lab_is_told_by_the_lab(
 
 
 def test_no_labs_are_an_empty_list_and_a_sentence(capsys: pytest.CaptureFixture[str]) -> None:
-    assert pawl(capsys, "lab", "list") == (0, "", "no labs; `pawl lab up` makes one\n")
+    assert pawl(capsys, "lab", "list") == (0, "", "no labs; `pawl lab up` creates one\n")
     assert pawl(capsys, "lab", "list", "-o", "json")[1].strip() == "[]"
 
 

@@ -168,7 +168,7 @@ def test_an_order_to_run_now_needs_a_reason(
     with pytest.raises(SystemExit) as ended:
         main(["run", "--now", " ", "--config", str(site.file)])
     assert ended.value.code == 4
-    assert "needs a reason" in capsys.readouterr().err
+    assert "requires a reason" in capsys.readouterr().err
 
 
 def test_a_run_of_its_own_is_known_while_it_lives(tmp_path: Path) -> None:
