@@ -62,7 +62,7 @@ def test_a_dash_is_standard_input_and_output(tmp_path: Path) -> None:
         (["probe", "start", "--max-hours", "0"], "0 is not greater than 0"),
         (["workloads", "--to", "1.x"], "1.x is neither a release"),
         (["workloads", "--to", "1.99"], "nor a minor that pawl knows"),
-        (["verify", "--days", "nan"], "--days nan: more than 0"),
+        (["verify", "--days", "nan"], "--days nan: must be greater than 0"),
         (["verify", "--windows", "0", "--minutes", "-3"], "--minutes -3: must be greater than 0"),
         (["scan", "--to", "1.37", "--audit-days", "nan"], "--audit-days nan"),
         (["inventory", "--audit-days", "nan"], "--audit-days nan"),
@@ -84,7 +84,7 @@ def test_a_mistake_on_the_command_line_is_no_finding(
 def test_a_place_that_is_not_there_is_a_sentence(tmp_path: Path) -> None:
     (tmp_path / "k").write_text(KUBECONFIG)
     code, _, err = pawl("init", "-", "-o", "no/such/x", "-k", "k", given=HOSTS, at=tmp_path)
-    said = "pawl: no/such/x:\n  - there is no directory no/such; make it first\n"
+    said = "pawl: no/such/x:\n  - there is no directory no/such; create it first\n"
     assert (code, err) == (4, said)
 
 
@@ -101,7 +101,10 @@ def test_bash_completes_words_and_offers_files_where_there_are_none() -> None:
 def test_what_is_no_kubeconfig_is_a_sentence(text: str, tmp_path: Path) -> None:
     (tmp_path / "k").write_text(text)
     code, _, err = pawl("init", "-", "-o", "-", "-k", "k", given=HOSTS, at=tmp_path)
-    assert (code, err) == (4, "pawl: k:\n  - is no kubeconfig: see `kubectl config view`\n")
+    assert (code, err) == (
+        4,
+        "pawl: k:\n  - is not a valid kubeconfig: see `kubectl config view`\n",
+    )
 
 
 def test_without_an_ssh_key_the_options_are_named_and_no_pawl_yaml(tmp_path: Path) -> None:

@@ -236,7 +236,7 @@ def test_units_that_cannot_be_expressed_are_refused_with_what_was_seen() -> None
     plane = survey.hosts["10.0.0.11"]
     direct = unit("kube-scheduler", "/usr/local/bin/kube-scheduler --v=2")
     hosts = survey.hosts | {"10.0.0.11": replace(plane, programs=(*plane.programs[:2], direct))}
-    with pytest.raises(Refused, match="starts /usr/local/bin/kube-scheduler; pawl changes"):
+    with pytest.raises(Refused, match="starts /usr/local/bin/kube-scheduler, but pawl switches"):
         draft(replace(survey, hosts=hosts))
 
 
@@ -356,8 +356,8 @@ def test_kubeadm_with_etcd_on_machines_of_its_own() -> None:
 @pytest.mark.parametrize(
     ("etcd", "said"),
     [
-        (unit("etcd", "/opt/run-etcd", "/etc/e"), "etcd.service.: it starts /opt/run-etcd, and"),
-        (unit("etcd", "/usr/bin/etcd", "/etc/e"), "etcd runs in different ways"),
+        (unit("etcd", "/opt/run-etcd", "/etc/e"), "etcd.service.: it starts /opt/run-etcd instead"),
+        (unit("etcd", "/usr/bin/etcd", "/etc/e"), "etcd is installed differently"),
     ],
 )
 def test_units_beside_static_pods_that_pawl_does_not_understand(
@@ -388,7 +388,7 @@ def test_etcd_members_may_take_their_settings_from_different_sources(etcd: Progr
 def test_kubelets_of_different_origin_are_refused() -> None:
     survey = cluster(STACKED, BALANCER)
     hosts = survey.hosts | {"10.0.0.21": host("w-1", KUBESPRAY_KUBELET)}
-    with pytest.raises(Refused, match="as kubeadm has it on cp-1, /usr/local/bin/kubelet on w-1"):
+    with pytest.raises(Refused, match="kubeadm default on cp-1, /usr/local/bin/kubelet on w-1"):
         draft(replace(survey, hosts=hosts))
 
 
@@ -449,7 +449,10 @@ def test_nodes_with_a_proxy_of_their_own() -> None:
 
 @pytest.mark.parametrize(
     ("silent", "said"),
-    [({"10.0.0.10": "it refused root"}, "it refused root"), ({}, "the host could not be inspected")],
+    [
+        ({"10.0.0.10": "it refused root"}, "it refused root"),
+        ({}, "the host could not be inspected"),
+    ],
 )
 def test_a_balancer_that_pawl_cannot_drive(silent: dict[str, str], said: str) -> None:
     data, notes = written(cluster(STACKED, silent=silent))
@@ -523,7 +526,7 @@ def test_a_balancer_on_each_control_plane_behind_an_address_that_nobody_is_seen_
     [
         ({"balancer": HAPROXY.replace("admin", "user")}, "has no `stats socket PATH level admin`"),
         ({"balancer": HAPROXY.replace("10.0.0.11", "10.9.9.9")}, "lists a control plane node on port"),
-        ({"balancer": HAPROXY.replace("6443", "443")}, "lists a control plane node on port 6443"),
+        ({"balancer": HAPROXY.replace("6443", "443")}, "control plane node on port 6443"),
         ({"socat": False}, "`socat` is not installed"),
         ({"balancer_file": ""}, "HAProxy does not run as a systemd unit"),
     ],

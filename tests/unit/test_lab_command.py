@@ -51,7 +51,7 @@ def test_no_labs_are_an_empty_list_and_a_sentence(capsys: pytest.CaptureFixture[
 def test_an_old_lab_says_what_it_does_not_become() -> None:
     asked = replace(SMALL, workers=2, control_planes=3)
     (line,) = kept(SMALL, asked)  # three control planes are the default: nobody asked for them
-    assert line.endswith("workers 1, and not 2")
+    assert line.endswith("workers 1; ignoring 2")
     newer = replace(SMALL, versions={"kubernetes": "1.37.0", "etcd": "3.5.33"})
-    assert "kubernetes 1.36.0, and not 1.37.0" in kept(SMALL, newer)[0]
+    assert "kubernetes 1.36.0; ignoring 1.37.0" in kept(SMALL, newer)[0]
     assert kept(SMALL, SMALL) == []

@@ -71,8 +71,8 @@ def test_every_mistake_is_told_at_once() -> None:
 @pytest.mark.parametrize(
     ("asked", "said"),
     [
-        ({"to": "1.37", "only": ["etcd"]}, "--to 1.37: --only leaves control-plane and nodes out"),
-        ({"to": "1.37", "etcd": "3.6", "pool": "gpu"}, "--etcd 3.6: --pool leaves etcd out"),
+        ({"to": "1.37", "only": ["etcd"]}, "--to 1.37: --only excludes control-plane and nodes"),
+        ({"to": "1.37", "etcd": "3.6", "pool": "gpu"}, "--etcd 3.6: --pool excludes etcd"),
         (
             {"to": "1.37", "strategy": ["nodes=replace"], "only": ["control-plane"]},
             "--strategy nodes=replace: --only excludes nodes",
@@ -215,7 +215,7 @@ def test_a_state_of_another_cluster_is_refused(tmp_path: Path) -> None:
         (replace(state, cluster="prod"), "is for the cluster `prod`"),
         (replace(state, hosts=(replace(first, address="198.18.9.9"), *others)), "198.18.9.9"),
         (replace(state, hosts=tuple(others)), f"{first.name} is in pawl.yaml but not in this file"),
-        (replace(state, hosts=(*state.hosts, replace(first, name="more"))), "more is in it"),
+        (replace(state, hosts=(*state.hosts, replace(first, name="more"))), "more is in this file"),
     ):
         saved.write_bytes(msgspec.json.encode(changed))
         with pytest.raises(ConfigError, match=why):

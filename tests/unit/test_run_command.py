@@ -167,7 +167,10 @@ def busy(desk: Desk) -> Iterator[FileLock]:
 
 @pytest.mark.parametrize(
     ("order", "told"),
-    [("abort", "will be aborted by the pawl process"), ("resume", "will be resumed by the pawl process")],
+    [
+        ("abort", "will be aborted by the pawl process"),
+        ("resume", "will be resumed by the pawl process"),
+    ],
 )
 def test_an_order_to_a_run_that_is_under_way_is_left_to_who_runs_it(
     desk: Desk, busy: FileLock, order: str, told: str
@@ -228,7 +231,7 @@ def test_a_plan_of_another_cluster_is_neither_approved_nor_run(desk: Desk) -> No
 def test_of_several_approvals_none_is_given_when_one_does_not_exist(desk: Desk) -> None:
     code, _, err = desk.pawl("approve", desk.plan.digest, "plan", "coffee")
     assert code == 4
-    assert "it has: plan, control-plane-finish" in err
+    assert "choose from: plan, control-plane-finish" in err
     assert desk.journal.events("") == ()
 
 
@@ -507,7 +510,9 @@ def test_who_comes_second_leaves_the_prober_to_the_run_that_has_the_cluster(desk
 
 
 def test_a_prober_that_cannot_start_names_the_way_without(desk: Desk) -> None:
-    with pytest.raises(PawlError, match=r"did not start\.\nTo run without the prober, pass --no-probe"):
+    with pytest.raises(
+        PawlError, match=r"did not start\.\nTo run without the prober, pass --no-probe"
+    ):
         _measures(desk, desk.plan, "done", Prober("the prober did not start."))
     assert desk.journal.runs() == ()
 

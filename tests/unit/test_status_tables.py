@@ -64,7 +64,7 @@ def test_what_was_not_read_comes_first() -> None:
     found = problems(bad)
     assert found[0] == ("host cp-2", "could not be read: no answer")
     told = {f"{what}: {why}" for what, why in found}
-    assert "balancer member cp-1: ordered drain, check up" in told
+    assert "load balancer member cp-1: admin state drain, check up" in told
     assert "node w-1: not Ready" in told
     assert "node w-1: cordoned by someone other than pawl" in told
     assert "host cp-1: clock is off by -3.0 s" in told

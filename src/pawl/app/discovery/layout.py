@@ -108,7 +108,9 @@ def _plain(program: ProgramSeen) -> dict[str, str]:
     """
     name, start = program.component, program.start
     if not start or posixpath.basename(start[0]) != name:
-        raise ValueError(f"it starts {start[0] if start else 'nothing'} instead of a {name} binary")
+        raise ValueError(
+            f"it starts {start[0] if start else 'nothing'} instead of the {name} binary"
+        )
     if program.read_only:
         raise ValueError(
             f"{start[0]} is part of a read-only image or system extension and does not belong to "

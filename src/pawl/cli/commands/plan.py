@@ -61,7 +61,7 @@ def _style(line: str) -> str:
         return "yellow"
     if line and not line.startswith(" ") and "(" in line and line.endswith(")"):
         return "bold"
-    return "green" if bare.startswith("way back") else ""
+    return "green" if bare.startswith("rollback ") else ""
 
 
 def _print(text: str, *, colours: bool) -> None:
