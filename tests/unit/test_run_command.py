@@ -313,7 +313,7 @@ def test_a_plan_of_another_pawl_is_told_in_a_sentence(desk: Desk) -> None:
         "INSERT INTO plans (digest, body) VALUES (?, ?)", ("ab" * 32, '{"schema": 1}')
     )
     code, _, err = desk.pawl("report")
-    assert (code, "that another pawl has made" in err) == (4, True)
+    assert (code, "the version of pawl that created it" in err) == (4, True)
 
 
 def test_a_terminal_that_cannot_redraw_gets_lines(
