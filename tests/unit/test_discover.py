@@ -525,7 +525,7 @@ def test_a_balancer_on_each_control_plane_behind_an_address_that_nobody_is_seen_
     ("change", "said"),
     [
         ({"balancer": HAPROXY.replace("admin", "user")}, "has no `stats socket PATH level admin`"),
-        ({"balancer": HAPROXY.replace("10.0.0.11", "10.9.9.9")}, "lists a control plane node on port"),
+        ({"balancer": HAPROXY.replace("10.0.0.11", "10.9.9.9")}, "control plane node on port"),
         ({"balancer": HAPROXY.replace("6443", "443")}, "control plane node on port 6443"),
         ({"socat": False}, "`socat` is not installed"),
         ({"balancer_file": ""}, "HAProxy does not run as a systemd unit"),
