@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from pawl.compat.adapters.manifests import changelogs
 from pawl.compat.adapters.manifests.api_usage import uses
 from pawl.compat.changelog.facts import ApiFacts
-from pawl.compat.changelog.judge import Facts, Use, findings, judge, judged
+from pawl.compat.changelog.judge import Facts, Use, judge, judged
 from pawl.compat.changelog.parse import between, lacking
 from pawl.compat.changelog.render import markdown, page
 from pawl.compat.changelog.shipped import urgent
@@ -25,6 +25,7 @@ from pawl.model.findings import Severity
 from pawl.model.release_notes import Acknowledgement, Checklist, Item, Judged
 from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 from pawl.model.version import Minor, Version
+from pawl.rules.checks.notes import note_findings
 from support_clusters import cluster
 
 NOTES = """\
@@ -368,7 +369,7 @@ def test_an_urgent_note_blocks_until_it_is_acknowledged_by_name() -> None:
     facts = Facts(state("--v=2"), ())
     blocked = Checklist(source="1.36", target="1.37", judged=judged(items, facts, shipped()))
     assert [j.item.prs for j in blocked.open] == [(11,)]
-    (finding,) = findings(blocked.open)
+    (finding,) = note_findings(blocked.open)
     assert finding.severity is Severity.BLOCKER
     assert blocked.open[0].item.id in finding.remedy
     ack = Acknowledgement(item=blocked.open[0].item.id, by="Ada", at="2026-11-24", note="done")

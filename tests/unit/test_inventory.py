@@ -13,7 +13,6 @@ import pytest
 from pawl.compat.cli.inventory import table
 from pawl.compat.inventory import compat, images, inventory, judge, render
 from pawl.compat.inventory.facts import (
-    Binary,
     Binding,
     Call,
     Container,
@@ -26,6 +25,7 @@ from pawl.compat.inventory.facts import (
     Subject,
     WorkloadFact,
 )
+from pawl.compat.inventory.gobuild import Binary
 from pawl.compat.inventory.report import Client, Inventory
 from pawl.compat.knowledge.store import shipped
 from pawl.compat.ownership import Ownership, decode

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from pawl.compat.adapters.manifests.trees import from_yaml
 from pawl.compat.changelog.decisions import RULES, decide
 from pawl.compat.changelog.facts import ApiFacts, Facts
-from pawl.compat.changelog.judge import findings, judge, judged
+from pawl.compat.changelog.judge import judge, judged
 from pawl.compat.changelog.shipped import urgent
 from pawl.compat.inuse.documents import api_references
 from pawl.compat.inuse.facts import Document, FlagUse, HostUse, Setting, Variable
@@ -19,6 +19,7 @@ from pawl.model.facts import kubeadm_flags
 from pawl.model.facts.cluster import Unread
 from pawl.model.release_notes import URGENT, Item, Verdict
 from pawl.model.version import Version
+from pawl.rules.checks.notes import note_findings
 from support_clusters import cluster
 
 TABLES = shipped()
@@ -263,7 +264,7 @@ def test_cgroup_v1_notes_leave_the_finding_to_the_preflight_check() -> None:
     old = Facts(replace(facts.state, hosts=hosts), None, facts.in_use, facts.api)
     verdicts = judged(notes("1.34.0", "1.35.0"), old, TABLES)
     assert [v.enforced_by for v in verdicts if v.verdict == "applies"] == ["PAWL-U009"] * 2
-    assert list(findings(verdicts)) == []
+    assert list(note_findings(verdicts)) == []
 
 
 @pytest.mark.parametrize(

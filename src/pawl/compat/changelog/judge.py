@@ -8,7 +8,7 @@ without evidence require manual review.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 from pawl.compat.changelog.advisories import audience
 from pawl.compat.changelog.decisions import decide, enforcing_check
@@ -16,11 +16,9 @@ from pawl.compat.changelog.facts import Facts, Use
 from pawl.compat.changelog.named import Named, going, named
 from pawl.compat.knowledge.rows import Gate, key
 from pawl.compat.knowledge.store import Knowledge
-from pawl.model.findings import Finding, finding
 from pawl.model.release_notes import URGENT, Acknowledgement, Item, Judged, Verdict
-from pawl.model.version import Minor
 
-__all__ = ["Facts", "Use", "findings", "judge", "judged"]
+__all__ = ["Facts", "Use", "judge", "judged"]
 
 _GONE = re.compile(
     r"\b(?:remov|drop|lock|deprecat|delet)\w*\b[^.]{0,160}(?:\bgates?\b|\bflags?\b|--[a-z])"
@@ -229,25 +227,3 @@ def judged(
             )
         )
     return tuple(out)
-
-
-def findings(notes: Iterable[Judged]) -> Iterator[Finding]:
-    """Yield a blocker for each note that needs an acknowledgement, and a warning for each advisory.
-
-    A note is skipped if a preflight check reports the same cause with a more precise remedy.
-    """
-    for note in notes:
-        item, minor = note.item, Minor.parse(note.item.version)
-        command = f"pawl changelog {minor.major}.{minor.minor - 1} {minor}"
-        if note.warns:
-            remedy = f"This note concerns {note.advisory}. `{command}` prints the full text."
-            yield finding("K006", item.subject, item.title, remedy, warn=True, minor=str(minor))
-        elif note.blocks and not note.enforced_by:
-            yield finding(
-                "K001",
-                item.subject,
-                f"{item.title} [{note.verdict}: {'; '.join(note.evidence)}]",
-                f"Read the note with `{command}`, act on it, and then run "
-                f"`{command} --ack {item.id} --by NAME --note TEXT`.",
-                minor=str(minor),
-            )

@@ -14,7 +14,7 @@ from pawl.cli.tabular import document, emit, lines
 from pawl.model.similar_findings import merge_similar, merge_unread
 
 if TYPE_CHECKING:
-    from pawl.compat.inventory.facts import Binary
+    from pawl.compat.inventory.gobuild import Binary
     from pawl.compat.inventory.report import Inventory
 
 Output = Literal["table", "json", "yaml", "csv", "markdown", "html"]

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
 from pawl.compat.inventory import compat, images, rbac
-from pawl.compat.inventory.facts import Binary, Call, InventoryFacts, Release, WorkloadFact
-from pawl.compat.inventory.gobuild import client_go_minor
+from pawl.compat.inventory.facts import Call, InventoryFacts, Release, WorkloadFact
+from pawl.compat.inventory.gobuild import Binary, client_go_minor
 from pawl.compat.inventory.report import Client, Seen
 from pawl.compat.ownership import Ownership
 

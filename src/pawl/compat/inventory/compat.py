@@ -1,9 +1,9 @@
 """The compatibility matrix of known add-on releases and Kubernetes minor versions.
 
-The matrix is in `data/addons.json`. Each row records its source and the date on which that source
-was current or was read. A combination without a row is reported as unknown, for the add-on's owner
-to confirm. A user-provided file can add add-ons and rows, and overrides those with the same name
-and version.
+The matrix is in `compat/knowledge/data/addon_compatibility.json`. Each row records its source and
+the date on which that source was current or was read. A combination without a row is reported as
+unknown, for the add-on's owner to confirm. A user-provided file can add add-ons and rows, and
+overrides those with the same name and version.
 
 Vendor matrices differ in meaning, so each row keeps the vendor's term in `basis`. Outside a
 `supported` or `required` range, the add-on is *unsupported*. Outside a `tested` or `client-go`

@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 from msgspec import field
 
+from pawl.compat.inventory.gobuild import Binary
 from pawl.model.facts.cluster import Unread
 
 
@@ -139,22 +140,6 @@ class Call(Fact, frozen=True, kw_only=True):
     count: int
     last: str = ""
     deprecated: tuple[tuple[str, str], ...] = ()
-
-
-class Binary(Fact, frozen=True, kw_only=True):
-    """The build information of a Go binary.
-
-    `workload` is "Kind namespace/name", or "" for a file that the user specified.
-    """
-
-    workload: str
-    path: str
-    go: str
-    main: str = ""
-    main_version: str = ""
-    client_go: str = ""
-    controller_runtime: str = ""
-    where: str = ""
 
 
 class CorefileText(Named, frozen=True, kw_only=True):

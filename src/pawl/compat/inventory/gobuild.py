@@ -18,6 +18,8 @@ import struct
 from collections.abc import Generator
 from dataclasses import dataclass, field
 
+from pawl.model.facts.cluster import Fact
+
 MAGIC = b"\xff Go buildinf:"
 MOST_SECTIONS = 512
 MOST_SEGMENTS = 64
@@ -258,3 +260,19 @@ def parse(go: str, body: bytes) -> BuildInfo:
             case ["=>", _, version, *_] if last:
                 deps[last] = version
     return BuildInfo(go=go, path=path, main=main, main_version=main_version, deps=deps)
+
+
+class Binary(Fact, frozen=True, kw_only=True):
+    """The build information of a Go binary.
+
+    `workload` is "Kind namespace/name", or "" for a file that the user specified.
+    """
+
+    workload: str
+    path: str
+    go: str
+    main: str = ""
+    main_version: str = ""
+    client_go: str = ""
+    controller_runtime: str = ""
+    where: str = ""

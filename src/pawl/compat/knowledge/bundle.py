@@ -25,16 +25,12 @@ SCHEMA = 1
 """Increase this when a table is added, or when an older pawl would misread a row."""
 DATA = Path(__file__).with_name("data")
 MANIFEST = DATA / "manifest.json"
-_INVENTORY = DATA.parents[1] / "inventory" / "data"
 _TABLES = (
     *("addons", "apis", "configurations", "conversions", "demands", "disagreements", "etcd_rules"),
     *("fields", "flags", "gates", "in_tree", "notes", "plugins", "releases", "sources", "sums"),
+    *("addon_compatibility", "corefile"),
 )
-BUILT_IN: Mapping[str, Path] = {
-    **{name: DATA / f"{name}.json" for name in _TABLES},
-    "addon_compatibility": _INVENTORY / "addons.json",
-    "corefile": _INVENTORY / "corefile.json",
-}
+BUILT_IN: Mapping[str, Path] = {name: DATA / f"{name}.json" for name in _TABLES}
 """The file in the package for each table."""
 
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
-from pawl.compat.changelog.judge import findings as note_findings
 from pawl.model.facts.cluster import Unread
 from pawl.model.findings import Finding, finding
+from pawl.model.release_notes import Judged
+from pawl.model.version import Minor
 from pawl.rules.checks.facts import Facts, check
 from pawl.rules.plan_evidence import PlanEvidence
 
@@ -88,3 +89,25 @@ def asked(facts: Facts) -> Iterator[Finding]:
             "supports Landlock.",
             warn=True,
         )
+
+
+def note_findings(notes: Iterable[Judged]) -> Iterator[Finding]:
+    """Yield a blocker for each note that needs an acknowledgement, and a warning for each advisory.
+
+    A note is skipped if a preflight check reports the same cause with a more precise remedy.
+    """
+    for note in notes:
+        item, minor = note.item, Minor.parse(note.item.version)
+        command = f"pawl changelog {minor.major}.{minor.minor - 1} {minor}"
+        if note.warns:
+            remedy = f"This note concerns {note.advisory}. `{command}` prints the full text."
+            yield finding("K006", item.subject, item.title, remedy, warn=True, minor=str(minor))
+        elif note.blocks and not note.enforced_by:
+            yield finding(
+                "K001",
+                item.subject,
+                f"{item.title} [{note.verdict}: {'; '.join(note.evidence)}]",
+                f"Read the note with `{command}`, act on it, and then run "
+                f"`{command} --ack {item.id} --by NAME --note TEXT`.",
+                minor=str(minor),
+            )

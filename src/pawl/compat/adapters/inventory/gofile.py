@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from pawl.compat.inventory import gobuild
-from pawl.compat.inventory.facts import Binary
+from pawl.compat.inventory.gobuild import Binary
 from pawl.model.errors import ConfigError
 
 

@@ -20,7 +20,8 @@ from pawl.adapters.hosts.answers import answer_of
 from pawl.adapters.hosts.connection import Connections
 from pawl.compat.adapters.inventory.gofile import fact
 from pawl.compat.inventory import gobuild
-from pawl.compat.inventory.facts import Binary, WorkloadFact
+from pawl.compat.inventory.facts import WorkloadFact
+from pawl.compat.inventory.gobuild import Binary
 from pawl.model.errors import PawlError, Unreachable
 from pawl.model.facts.cluster import Unread
 
