@@ -1,15 +1,14 @@
-"""Artifacts: one resolver over a content-addressed cache and four sources.
+"""Fetch and verify release artifacts through one resolver and a content-addressed cache.
 
-    resolver.py   the order of sources, and the gate that everything passes
-    cache.py      binaries by SHA-256, verified on each use, bounded
-    local.py      a directory of binaries
-    download.py   the official releases with their published checksums
-    packages.py   the kubelet's Debian packages (aptindex.py, openpgp.py, deb.py: how)
-    packaged.py   who takes the kubelet from them and the rest from the resolver
-    conda.py      prebuilt Kubernetes from conda-forge, for test clusters
-    gobuild.py    a build of the unmodified upstream commands (gomodule.py: how)
-    factory.py    puts them together from pawl.yaml's `artifacts` section and the environment
+    resolver.py   tries the sources in order and verifies every binary
+    cache.py      stores binaries by SHA-256, verifies them on each use, and limits its size
+    local.py      reads binaries from a local directory
+    download.py   downloads the official releases and checks their published checksums
+    packages/     fetches the Debian or RPM packages of the kubelet, kubeadm and kubectl
+    conda.py      installs prebuilt Kubernetes from conda-forge, for test clusters
+    gobuild.py    builds the unmodified upstream commands (see gomodule.py)
+    factory.py    assembles these parts from `artifacts` in pawl.yaml and the environment
 
-A new source is one module with a `provide` (see source.py), added to the factory; it must pass
-tests/conformance/test_artifact_sources.py.
+To add a source, write a class with a `provide` method (see source.py) and register it in the
+factory. The source must pass tests/conformance/test_artifact_sources.py.
 """

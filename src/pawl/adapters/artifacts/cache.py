@@ -1,16 +1,16 @@
-"""The content-addressed cache: binaries by SHA-256, and an index of what they are.
+"""The content-addressed artifact cache, which stores binaries by SHA-256 and indexes them.
 
-    <root>/objects/ab/abcdef…            a binary, 0555, named by its own SHA-256
-    <root>/index/kubelet/1.37.0/linux-amd64.json     which objects make up this artefact
-    <root>/tmp/                          staging of sources, one directory each
+    <root>/objects/ab/abcdef…                      a binary (mode 0555), named by its SHA-256
+    <root>/index/kubelet/1.37.0/linux-amd64.json   the objects that make up an artifact
+    <root>/tmp/                                    one staging directory for each fetch
 
 Invariants:
-- An object is complete or absent, and an index entry is written only after its objects.
-- Nothing leaves the cache unverified: `lookup` hashes each object. A hash is skipped only when the
-  same process has verified the same inode, size and modification time before.
-- What fails verification is removed and named, so that a source can serve it anew.
-- `prune` removes whole artefacts, the longest unused first, and never one used within the last
-  hour: its paths may just have been handed out.
+- An object is either complete or absent, and an index entry is written only after its objects.
+- `lookup` hashes every object before returning it. Hashing is skipped only if this process has
+  already verified a file with the same inode, size and modification time.
+- An object that fails verification is removed and reported, so that it can be fetched again.
+- `prune` removes whole artifacts, least recently used first. It never removes an artifact that was
+  used within the last hour, because a caller may still be using its paths.
 """
 
 from __future__ import annotations
@@ -35,15 +35,15 @@ from pawl.model.version import Version
 from pawl.ports.artifacts import Artifact, ArtifactFile
 
 IN_USE = 3600.0
-"""Seconds after its last use in which an artefact is not pruned."""
+"""Seconds after its last use during which an artifact is never pruned from the cache."""
 _OBJECT = re.compile(r"[0-9a-f]{64}")
 _TEMPORARY = re.compile(r"object-[0-9a-f]{16}|stage-\d+-[0-9a-f]{8}")
-"""Names that the cache gives. PAWL_CACHE may name a directory that others use: what is called
-otherwise is not its own, and is never deleted."""
+"""Patterns of the file names that the cache creates. PAWL_CACHE may point to a shared directory, so
+files with other names are never deleted."""
 
 
 class Held(msgspec.Struct, frozen=True):
-    """One binary in an index entry."""
+    """The checksum and size in bytes of one binary in a cache index entry."""
 
     sha256: Annotated[str, msgspec.Meta(pattern="^[0-9a-f]{64}$")]
     size: int
@@ -52,7 +52,7 @@ class Held(msgspec.Struct, frozen=True):
 class Entry(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
 ):
-    """The index entry of one artefact. `stored` is seconds since the epoch."""
+    """The cache index entry of one artifact. `stored` is a Unix timestamp."""
 
     component: str
     version: str
@@ -65,14 +65,14 @@ class Entry(
 
 @dataclass(frozen=True, slots=True)
 class Miss:
-    """Not in the cache. `damage` says what was found broken and thrown away, if anything was."""
+    """A cache miss. `damage` describes the corrupt entry or file that was discarded, if any."""
 
     damage: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """An entry with the moment of its last use (seconds since the epoch) and its bytes."""
+    """A cache index entry with the Unix time of its last use and its total size in bytes."""
 
     path: Path
     entry: Entry
@@ -81,6 +81,8 @@ class Listed:
 
 
 class Cache:
+    """A directory of verified artifacts that several pawl processes can share."""
+
     def __init__(self, root: Path, *, clock: Callable[[], float] = time.time) -> None:
         self.root = root
         self._clock = clock
@@ -91,18 +93,18 @@ class Cache:
         self._guard = threading.Lock()
 
     def prepare(self) -> None:
-        """Make the directories, readable by the owner only. Raises ArtifactError."""
+        """Create the cache directories with owner-only permissions, or raise ArtifactError."""
         try:
             for directory in (self.root, self._objects, self._index, self._tmp):
                 directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         except OSError as error:
             raise ArtifactError(
-                f"the artefact cache {self.root} cannot be written: {error.strerror}. "
+                f"cannot write to the artifact cache {self.root}: {error.strerror}. "
                 "Set PAWL_CACHE to a directory with a few gigabytes free."
             ) from error
 
     def lookup(self, component: str, version: Version, platform: Platform) -> Artifact | Miss:
-        """Return the artefact, with every binary verified just now, or why it is not available."""
+        """Return a cached artifact after verifying all its binaries, or a `Miss`."""
         path = self._entry_path(component, str(version), str(platform))
         try:
             entry = msgspec.json.decode(path.read_bytes(), type=Entry)
@@ -112,13 +114,15 @@ class Cache:
             path.unlink(missing_ok=True)
             return Miss(f"cache entry {component} {version} cannot be read ({error}); discarded")
         files = []
-        for name, held in sorted(entry.files.items()):
-            target = self._object_path(held.sha256)
-            if problem := self._problem(target, held):
+        for name, cached in sorted(entry.files.items()):
+            target = self._object_path(cached.sha256)
+            if problem := self._problem(target, cached):
                 target.unlink(missing_ok=True)
                 path.unlink(missing_ok=True)
                 return Miss(f"cached {name} {version} {problem}; discarded")
-            files.append(ArtifactFile(name=name, path=target, sha256=held.sha256, size=held.size))
+            files.append(
+                ArtifactFile(name=name, path=target, sha256=cached.sha256, size=cached.size)
+            )
         now = self._clock()
         os.utime(path, (now, now))
         return Artifact(
@@ -138,9 +142,16 @@ class Cache:
         source: str,
         verified_by: str = "",
     ) -> Artifact:
-        """Copy `files` (binary name to path) in and index them. Existing objects are healed."""
+        """Copy files into the cache and index them, replacing any existing objects.
+
+        Args:
+            files: The path of each file, by binary name.
+
+        Raises:
+            ArtifactError: A file could not be written, or failed verification afterward.
+        """
         self.prepare()
-        held: dict[str, Held] = {}
+        cached: dict[str, Held] = {}
         for name, path in files.items():
             temporary = self._tmp / f"object-{secrets.token_hex(8)}"
             try:
@@ -156,12 +167,12 @@ class Cache:
             finally:
                 temporary.unlink(missing_ok=True)
             self._remember(target)
-            held[name] = Held(sha256, size)
+            cached[name] = Held(sha256, size)
         entry = Entry(
             component=component,
             version=str(version),
             platform=str(platform),
-            files=held,
+            files=cached,
             source=source,
             stored=self._clock(),
             verified_by=verified_by,
@@ -172,13 +183,13 @@ class Cache:
         found = self.lookup(component, version, platform)
         if isinstance(found, Miss):
             raise ArtifactError(
-                f"{component} {version} did not survive being stored in {self.root}: "
-                f"{found.damage or 'it was removed at once'}. Check the disk."
+                f"{component} {version} failed verification after it was stored in {self.root}: "
+                f"{found.damage or 'it was removed immediately'}. Check the disk."
             )
         return found
 
     def entries(self) -> tuple[Listed, ...]:
-        """Return what the index holds, the longest unused first, without damaged entries."""
+        """Return the readable cache index entries, least recently used first."""
         listed = []
         for path in self._index.glob("*/*/*.json"):
             try:
@@ -190,7 +201,11 @@ class Cache:
         return tuple(sorted(listed, key=lambda item: (item.used, item.entry.component)))
 
     def prune(self, max_bytes: int, *, grace: float = IN_USE) -> tuple[Listed, ...]:
-        """Remove artefacts, longest unused first, until what is left fits; return what went."""
+        """Remove the least recently used artifacts until the cache fits within `max_bytes`.
+
+        Artifacts that were used within the last `grace` seconds are kept. Returns the removed
+        entries.
+        """
         removed: list[Listed] = []
         now = self._clock()
         with self._lock():
@@ -203,29 +218,31 @@ class Cache:
                 candidate.path.unlink(missing_ok=True)
                 kept.remove(candidate)
                 removed.append(candidate)
-            wanted = {held.sha256 for item in kept for held in item.entry.files.values()}
-            gone = {held.sha256 for item in removed for held in item.entry.files.values()} - wanted
+            referenced = {cached.sha256 for item in kept for cached in item.entry.files.values()}
+            unreferenced = {
+                cached.sha256 for item in removed for cached in item.entry.files.values()
+            } - referenced
             for path in self._objects.glob("*/*"):
                 if not _OBJECT.fullmatch(path.name) or path.parent.name != path.name[:2]:
-                    continue  # not the cache's own
-                orphan = path.name not in wanted and now - path.stat().st_mtime >= IN_USE
-                if path.name in gone or orphan:
+                    continue  # not created by the cache
+                orphan = path.name not in referenced and now - path.stat().st_mtime >= IN_USE
+                if path.name in unreferenced or orphan:
                     path.unlink(missing_ok=True)
         self._sweep(now)
         return tuple(removed)
 
     def staging(self) -> Path:
-        """Make a new private directory for a source's files; the caller removes it."""
+        """Create a private directory for a source's files. The caller must remove it."""
         self.prepare()
         path = self._tmp / f"stage-{os.getpid()}-{secrets.token_hex(4)}"
         path.mkdir(mode=0o700)
         return path
 
     def _sweep(self, now: float) -> None:
-        """Throw away what processes that are gone left in tmp."""
+        """Delete the temporary files that exited processes left in the cache's tmp directory."""
         for path in self._tmp.glob("*"):
             if not _TEMPORARY.fullmatch(path.name):
-                continue  # PAWL_CACHE may be a directory with a tmp of other people
+                continue  # PAWL_CACHE may be shared, so tmp can contain other users' files
             parts = path.name.split("-")
             owner = int(parts[1]) if parts[0] == "stage" and parts[1].isdigit() else 0
             alive = owner > 0 and Path(f"/proc/{owner}").exists()
@@ -244,7 +261,7 @@ class Cache:
         try:
             status = path.stat()
         except OSError:
-            return f"has lost its file {path.name[:12]}…"
+            return f"is missing its file {path.name[:12]}…"
         stamp = (status.st_ino, status.st_size, status.st_mtime_ns)
         with self._guard:
             if self._verified.get(path) == stamp:
@@ -274,5 +291,5 @@ class Cache:
 
 
 def _bytes(items: list[Listed]) -> int:
-    """Bytes of the distinct objects behind these entries."""
+    """Return the total size of the cache entries in bytes, counting shared objects once."""
     return sum({f.sha256: f.size for i in items for f in i.entry.files.values()}.values())

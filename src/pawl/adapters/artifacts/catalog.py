@@ -1,8 +1,8 @@
-"""What can be fetched: components, their binaries, and where upstream keeps them. Data only.
+"""The catalog of components that pawl can fetch, with their binaries and Go packages.
 
-Package paths are those of the unmodified upstream main packages. Release addresses are the ones
-that the projects document: https://kubernetes.io/releases/download/#binaries and the release pages
-of https://github.com/etcd-io/etcd.
+Package paths are those of the unmodified upstream main packages. Release URLs are documented at
+https://kubernetes.io/releases/download/#binaries and on the release pages of
+https://github.com/etcd-io/etcd.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from pawl.model.version import Version
 from pawl.rules.etcd import WITHOUT_ETCDUTL
 
 PACKAGES = tuple(f".{known}" for known in get_args(PackageFormat))
-"""How files end that hold a program for a package manager."""
+"""The file name suffixes of operating system packages, such as ".deb"."""
 
 
 @dataclass(frozen=True, slots=True)
 class Component:
-    """One component: `packages` maps each of its binaries to the Go main package behind it."""
+    """A component that pawl can fetch. `packages` pairs each binary with its Go main package."""
 
     name: str
     project: str
-    """"kubernetes", "etcd" …: parts of one project are released and built together."""
+    """The upstream project, such as "etcd". Its components are released and built together."""
     packages: tuple[tuple[str, str], ...]
 
     @property
@@ -45,7 +45,7 @@ ETCD_MODULES = {
     "etcdctl": "go.etcd.io/etcd/etcdctl/v3",
     "etcdutl": "go.etcd.io/etcd/etcdutl/v3",
 }
-"""etcd's binaries; each module's root package is the command."""
+"""The Go module of each etcd binary. The root package of each module is the command."""
 MODULES = {
     "kubernetes": "k8s.io/kubernetes",
     "kube-state-metrics": "k8s.io/kube-state-metrics/v2",
@@ -53,7 +53,7 @@ MODULES = {
     "coredns": "github.com/coredns/coredns",
     "cri-o": "github.com/cri-o/cri-o",
 }
-"""The module of each project that is released as one."""
+"""The Go module of each project that is released as a single module."""
 
 COMPONENTS: dict[str, Component] = {
     c.name: c
@@ -80,51 +80,51 @@ RELEASED_WITH: dict[str, tuple[str, ...]] = {
     "etcd": COMPONENTS["etcd"].binaries,
     "kubelet": ("kubelet", "kubeadm", "kubectl"),
 }
-"""Programs that change with a component where hosts have them as plain files."""
+"""The binaries that are upgraded together with a component if they are not from packages."""
 GO_PACKAGES = {name: package for c in COMPONENTS.values() for name, package in c.packages}
-"""The main package behind each binary."""
+"""The Go main package of each binary."""
 
 BUNDLES: dict[str, tuple[str, ...]] = {"kubernetes": (*CONTROL_PLANE, *WORKER, "kubectl")}
-"""Several components under one name. kubeadm is left out: pawl does not need it."""
+"""Named groups of components. kubeadm is omitted because pawl does not need it."""
 
 
 def expand(name: str) -> tuple[Component, ...]:
-    """Return the components behind a name; raise ArtifactError with the known names if none."""
+    """Return the components for a component or bundle name; raise ArtifactError if unknown."""
     if name in BUNDLES:
         return tuple(COMPONENTS[part] for part in BUNDLES[name])
     if name in COMPONENTS:
         return (COMPONENTS[name],)
     known = ", ".join((*BUNDLES, *COMPONENTS))
-    raise ArtifactError(f"there is no artefact called {name!r}. Known are: {known}.")
+    raise ArtifactError(f"unknown artifact {name!r}. Valid names: {known}.")
 
 
 def as_released(component: Component, version: Version) -> Component:
-    """Return the component with only the binaries that this release has."""
+    """Return the component with only the binaries that exist in the given release."""
     if component.project != "etcd" or version.minor_line != WITHOUT_ETCDUTL:
         return component
     return replace(component, packages=tuple(p for p in component.packages if p[0] != "etcdutl"))
 
 
 def parse_version(component: str, version: Version | str) -> Version:
-    """Return a full release number; raise ArtifactError for "1.37" and the like."""
+    """Parse a full release version; raise ArtifactError for an incomplete one such as "1.37"."""
     if isinstance(version, Version):
         return version
     try:
         return Version.parse(version)
     except ValueError:
         raise ArtifactError(
-            f"{component} {version}: not a release. Name all three numbers, for example 1.37.0."
+            f"{component} {version}: not a release. Specify a full version, for example 1.37.0."
         ) from None
 
 
 @dataclass(frozen=True, slots=True)
 class Platform:
-    """Operating system and processor in Go's words, and the packages that programs come in."""
+    """An operating system and CPU architecture (as GOOS and GOARCH), and a package format."""
 
     os: str = "linux"
     arch: str = "amd64"
     packages: PackageFormat | Literal[""] = ""
-    """"deb" or "rpm", or "" for bare programs."""
+    """The package format: "deb", "rpm", or "" for standalone binaries."""
 
     @classmethod
     def here(cls) -> Platform:

@@ -69,7 +69,7 @@ class CondaForge:
         channel: str = "conda-forge",
         micromamba: str = "micromamba",
     ) -> None:
-        """`index_cache` keeps the channel's index, which takes longer to load than a package."""
+        """Create the source. `index_cache` caches the channel's index, which is slow to load."""
         self._index_cache = index_cache
         self._channel = channel
         self._micromamba = micromamba
@@ -113,10 +113,10 @@ class CondaForge:
         packages = {name for name in PACKAGES.values() if name.startswith("kubernetes-")}
         try:
             with tempfile.TemporaryDirectory(prefix="pawl-micromamba-") as root:
-                found = [await self._search(Path(root), name) for name in packages]
+                per_package = [await self._search(Path(root), name) for name in packages]
         except (GivesWay, msgspec.MsgspecError):
             return set()
-        return set.intersection(*found)
+        return set.intersection(*per_package)
 
     async def _search(self, root: Path, package: str) -> set[Version]:
         output = await self._run(root, "search", "--json", package)

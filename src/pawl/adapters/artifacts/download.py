@@ -1,10 +1,10 @@
 """Download the official releases, from upstream or from a mirror.
 
-pawl accepts a file on the first of these that is available:
+pawl verifies each file with the first of these that is available:
 - a checksum of the file or its archive in the release data (`pawl.compat.knowledge.checksums`);
 - a signature by the Kubernetes release process (`signature`);
 - the checksum file on the project's own site, over HTTPS. A mirror's copy of that file is never
-  used, because an attacker who can replace the binary can replace it too.
+  used, because an attacker who can replace the binary can replace the checksum file too.
 """
 
 from __future__ import annotations
@@ -43,8 +43,13 @@ ORIGINS: Mapping[str, str] = {"kubernetes": KUBERNETES_RELEASES, "etcd": ETCD_RE
 
 
 class OfficialRelease:
-    """`known` gives the checksums of a release; `trusted` are the authorities whose certificates
-    count for a signature (Sigstore's by default). An answer begins `within` seconds."""
+    """The `download` artifact source, which fetches official Kubernetes and etcd releases.
+
+    Args:
+        known: Returns the known checksums of a release.
+        trusted: The CAs that may issue signing certificates. Defaults to Sigstore's.
+        within: Seconds to wait for the start of an HTTP response.
+    """
 
     name = "download"
 
@@ -89,14 +94,14 @@ class OfficialRelease:
     async def provide(self, request: Request, into: Path, report: Report) -> Provided:
         base = self._bases.get(request.project, "")
         if not base:
-            raise GivesWay(f"{request.project} publishes no single binaries, only images")
+            raise GivesWay(f"{request.project} publishes only images, not standalone binaries")
         if self._reach.down_since(base) is not None:
-            raise GivesWay(f"{base} could not be reached a moment ago")
-        sums = self._known(request.project, str(request.version), str(request.platform))
+            raise GivesWay(f"{base} was skipped because it was recently unreachable")
+        checksums = self._known(request.project, str(request.version), str(request.platform))
         async with connected() as client:
             fetch = Transfer(client, self._reach, base, into, report, self._within)
-            if sums is not None and sums.archive:
-                return await _archive(fetch, request, sums.archive, RELEASE_DATA)
+            if checksums is not None and checksums.archive:
+                return await _archive(fetch, request, checksums.archive, RELEASE_DATA)
             site = self._origins[request.project]
             origin = Transfer(client, self._reach, site, into, report, self._within)
             if request.project == "etcd":  # etcd does not sign its archives
@@ -105,7 +110,7 @@ class OfficialRelease:
                     origin, f"v{request.version}/SHA256SUMS", name, request
                 )
                 return await _archive(fetch, request, f"sha256:{digest}", _checksum_file(origin))
-            known = sums.binaries if sums is not None else {}
+            known = checksums.binaries if checksums is not None else {}
             return {  # each Kubernetes component has one binary, of the same name
                 c.name: await self._binary(fetch, origin, request, c.name, known.get(c.name, ""))
                 for c in request.components
@@ -114,20 +119,20 @@ class OfficialRelease:
     async def _binary(
         self, fetch: Transfer, origin: Transfer, request: Request, name: str, known: str
     ) -> Files:
-        where = f"v{request.version}/bin/{request.platform.os}/{request.platform.arch}/{name}"
+        url_path = f"v{request.version}/bin/{request.platform.os}/{request.platform.arch}/{name}"
         if known:
-            target, _ = await fetch.file(where, f"sha256:{known}")
+            target, _ = await fetch.file(url_path, f"sha256:{known}")
             return Files({name: target}, RELEASE_DATA)
         try:
-            proof = [await fetch.small(f"{where}.{kind}") for kind in ("sig", "cert")]
+            proof = [await fetch.small(f"{url_path}.{kind}") for kind in ("sig", "cert")]
         except Absent as absent:
             try:
-                digest = await _upstream_checksum(origin, f"{where}.sha256", name, request)
+                digest = await _upstream_checksum(origin, f"{url_path}.sha256", name, request)
             except GivesWay as error:
                 raise GivesWay(f"{absent}, and {error}") from error
-            target, _ = await fetch.file(where, f"sha256:{digest}")
+            target, _ = await fetch.file(url_path, f"sha256:{digest}")
             return Files({name: target}, _checksum_file(origin))
-        target, sha256 = await fetch.file(where)
+        target, sha256 = await fetch.file(url_path)
         try:
             trusted = self._trusted if self._trusted is not None else signature.authorities()
             signature.check(sha256, proof[0], proof[1], trusted)
@@ -135,10 +140,11 @@ class OfficialRelease:
         except signature.NotSigned as error:
             target.unlink()
             raise ArtifactError(
-                f"{fetch.base}/{where} is not proven to be from Kubernetes: {error}. It was thrown "
-                "away and no other source was asked: somebody may have changed it (a proxy, a "
-                "mirror). Once Kubernetes itself published a signature that did not fit (1.35.0, "
-                f"kubernetes#135858). Where you know the file to be right, {WAYS_OUT}."
+                f"{fetch.base}/{url_path} failed Kubernetes signature verification: {error}. The "
+                "file "
+                "was discarded and no other source was tried, because a proxy or mirror may have "
+                "modified it. Kubernetes has also published an invalid signature once (1.35.0, "
+                f"kubernetes#135858). If you know that the file is authentic, {WAYS_OUT}."
             ) from error
         text = f"{name} {request.version}: signed by Kubernetes"
         fetch.report(ArtifactProgress(text=text, passing=True))
@@ -155,7 +161,7 @@ async def _upstream_checksum(origin: Transfer, path: str, name: str, request: Re
         problem = f"{origin.base}/{path} does not list {name}"
     except GivesWay as error:
         problem = str(error)
-    raise GivesWay(f"pawl knows no checksum of {request}, and {problem}: {WAYS_OUT}")
+    raise GivesWay(f"pawl has no checksum for {request}, and {problem}: {WAYS_OUT}")
 
 
 def _checksum_file(origin: Transfer) -> str:
@@ -163,33 +169,35 @@ def _checksum_file(origin: Transfer) -> str:
 
 
 async def _archive(fetch: Transfer, request: Request, expected: str, verified_by: str) -> Provided:
-    """All binaries out of the release's archive."""
+    """Download and verify a release archive, and extract its binaries."""
     version, platform = request.version, request.platform
     if request.project == "etcd":
         folder = f"etcd-v{version}-{platform}"
-        where = f"v{version}/{folder}.tar.gz"
+        url_path = f"v{version}/{folder}.tar.gz"
     else:
         folder = "kubernetes/server/bin"
-        where = f"v{version}/kubernetes-server-{platform}.tar.gz"
-    target, _ = await fetch.file(where, expected)
-    # An archive of 400 MB is not asked for again for each component of it.
+        url_path = f"v{version}/kubernetes-server-{platform}.tar.gz"
+    target, _ = await fetch.file(url_path, expected)
+    # Extract all components now, to avoid downloading the 400 MB archive once for each.
     bundle = expand(request.project) if request.project in BUNDLES else ()
     components = tuple(dict.fromkeys((*request.components, *bundle)))
-    served = await anyio.to_thread.run_sync(_unpack, target, folder, components, fetch.into)
+    files_by_component = await anyio.to_thread.run_sync(
+        _unpack, target, folder, components, fetch.into
+    )
     target.unlink()
-    return {name: Files(files, verified_by) for name, files in served.items()}
+    return {name: Files(files, verified_by) for name, files in files_by_component.items()}
 
 
 def _unpack(
     archive: Path, folder: str, components: tuple[Component, ...], into: Path
 ) -> dict[str, dict[str, Path]]:
-    """Take exactly the wanted regular files out of the verified archive, by their full names."""
-    served = {}
-    wanted = {f"{folder}/{name}": name for c in components for name in c.binaries}
+    """Extract only the components' binaries from a verified archive, matching full paths."""
+    files_by_component = {}
+    names_by_path = {f"{folder}/{name}": name for c in components for name in c.binaries}
     found: dict[str, Path] = {}
     with tarfile.open(archive, "r|gz") as tar:  # one pass: the archive has up to 400 MB
         for member in tar:
-            name = wanted.get(member.name, "")
+            name = names_by_path.get(member.name, "")
             source = tar.extractfile(member) if name and member.isreg() else None
             if source is None:
                 continue
@@ -198,8 +206,8 @@ def _unpack(
                 while chunk := source.read(1 << 20):
                     out.write(chunk)
             found[name] = target
-    if missing := [path for path, name in wanted.items() if name not in found]:
-        raise GivesWay(f"{archive.name} holds no {', '.join(missing)}")
+    if missing := [path for path, name in names_by_path.items() if name not in found]:
+        raise GivesWay(f"{archive.name} does not contain {', '.join(missing)}")
     for component in components:
-        served[component.name] = {name: found[name] for name in component.binaries}
-    return served
+        files_by_component[component.name] = {name: found[name] for name in component.binaries}
+    return files_by_component

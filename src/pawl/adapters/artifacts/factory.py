@@ -1,8 +1,9 @@
-"""Puts the resolver together from settings.
+"""Build the artifact store from the configuration and these environment variables.
 
-Environment: `PAWL_CACHE` (default `$XDG_CACHE_HOME/pawl`, else `~/.cache/pawl`) is where the cache
-lies; `PAWL_GO_CACHE` is the default of the setting `go_cache`; `PAWL_KUBERNETES_RELEASES` and
-`PAWL_ETCD_RELEASES` name mirrors that are laid out like the official release places.
+- `PAWL_CACHE`: the cache directory (default `$XDG_CACHE_HOME/pawl`, or else `~/.cache/pawl`).
+- `PAWL_GO_CACHE`: the default for the `go_cache` setting.
+- `PAWL_KUBERNETES_RELEASES`, `PAWL_ETCD_RELEASES`: the URLs of mirrors that have the same layout as
+  the official download sites.
 """
 
 from __future__ import annotations
@@ -36,8 +37,10 @@ GIGABYTE = 10**9
 
 @dataclass(frozen=True, slots=True)
 class ArtifactStore:
-    """Whom to ask for artefacts, with the parts that housekeeping needs. `resolver` knows no
-    packages."""
+    """The artifact provider, with the components that cache maintenance needs.
+
+    Unlike `artifacts`, `resolver` does not fetch Debian or RPM packages.
+    """
 
     artifacts: Artifacts
     resolver: Resolver
@@ -67,10 +70,14 @@ def artifact_store(
     keep_go_cache: bool = False,
     checksums: Known = published,
 ) -> ArtifactStore:
-    """Return the store that `config` describes; may raise ConfigError.
+    """Create the artifact store that `config` describes.
 
-    `kubelet`: as `LayoutConfig.kubelet` says. `checksums`: the upstream checksums that binaries in
-    packages are compared with.
+    Args:
+        kubelet: How the kubelet is installed on hosts; see `LayoutConfig.kubelet`.
+        checksums: Returns the upstream checksums that binaries in packages are compared with.
+
+    Raises:
+        ConfigError: The cache path or a mirror URL is invalid.
     """
     config = config or ArtifactsConfig()
     root = cache_home(environment) / "artifacts"
@@ -80,20 +87,20 @@ def artifact_store(
     builder = GoModules(
         root, go_cache=config.go_cache or environment.get("PAWL_GO_CACHE", ""), keep=keep_go_cache
     )
-    reach = Reach(root / "reach.json")
-    known: dict[str, Source | str] = {
+    reachability = Reach(root / "reach.json")
+    sources_by_name: dict[str, Source | str] = {
         CACHE: CACHE,
         "build": builder,
         "conda-forge": CondaForge(root / "conda-index"),
         "download": OfficialRelease(
-            reach,
+            reachability,
             kubernetes=environment.get("PAWL_KUBERNETES_RELEASES", KUBERNETES_RELEASES),
             etcd=environment.get("PAWL_ETCD_RELEASES", ETCD_RELEASES),
         ),
     }
     if config.local:
-        known["local"] = LocalDirectory(Path(config.local).expanduser())
-    order = [known[name] for name in config.sources if name in known]
+        sources_by_name["local"] = LocalDirectory(Path(config.local).expanduser())
+    order = [sources_by_name[name] for name in config.sources if name in sources_by_name]
     max_bytes = int(config.max_cache_gb * GIGABYTE)
     resolver = Resolver(cache, order, max_bytes=max_bytes)
     artifacts: Artifacts = resolver
@@ -101,10 +108,10 @@ def artifact_store(
         artifacts = WithKubeadm(resolver)
     if kubelet == "packages":
         online = "download" in config.sources
-        where = config.packages.replace("{format}", config.package_format)
+        location = config.packages.replace("{format}", config.package_format)
         source = KubeletPackages(
-            where,
-            reach,
+            location,
+            reachability,
             key=config.packages_key,
             online=online,
             builds=not UNOFFICIAL.keys().isdisjoint(config.sources),

@@ -1,9 +1,9 @@
-"""Builds the unmodified upstream commands from Go modules (gomodule.py says how and why).
+"""Build the unmodified upstream commands from Go modules (see gomodule.py for the method).
 
-The build's own caches are private and temporary by default: two Kubernetes minors grow them to
-10 GB, while only some 600 MB of binaries stay. They are removed after a successful fetch, and kept
-after an interrupted one, so that the next attempt goes on where it stopped; `artifact prune`
-removes them too. One build at a time per cache: two at once would only slow each other down.
+By default, the Go caches are private and temporary, because building two Kubernetes minor versions
+grows them to 10 GB for only about 600 MB of binaries. They are removed after a successful build and
+by `artifact prune`. They are kept after an interrupted build, so that the next attempt can resume.
+Only one build runs per cache, because concurrent builds would slow each other down.
 """
 
 from __future__ import annotations
@@ -37,22 +37,24 @@ from pawl.ports.artifacts import ArtifactProgress, Report
 
 NEEDED = {"kubernetes": 9 << 30, "coredns": 5 << 30}
 NEEDED_OTHERS = 2 << 30
-"""Free bytes asked for before a build: private caches of one minor, and the binaries (measured:
-Kubernetes 1.36 took 6.5 GB, etcd 3.6 1.2 GB, kube-state-metrics 2.15 1.3 GB; the rest is
-margin)."""
+"""Free disk space in bytes that a build requires for its private Go caches and binaries.
+
+Measured use was 6.5 GB for Kubernetes 1.36, 1.2 GB for etcd 3.6 and 1.3 GB for kube-state-metrics
+2.15. The rest is a safety margin.
+"""
 
 MAX_CACHE = 12 << 30
-"""Bytes above which kept private caches are emptied before another build."""
+"""The size in bytes above which the private Go caches are emptied before the next build."""
 
 GARBAGE = "400"
-"""GOGC of the compilers: they spend less time on collecting what ends with them anyway."""
+"""GOGC for the Go compilers. They are short-lived, so frequent garbage collection is wasted."""
 
 _UNVERIFIED = ("SECURITY ERROR", "checksum mismatch", "has been modified")
-"""What go says when a module is not what go.sum or the checksum database knows."""
+"""Phrases in go's output that mean a module does not match go.sum or the checksum database."""
 
 
 class _Download(msgspec.Struct, rename="pascal"):
-    """What `go mod download -json` prints for each module."""
+    """The output of `go mod download -json` for one module."""
 
     path: str
     go_mod: str = ""
@@ -61,16 +63,23 @@ class _Download(msgspec.Struct, rename="pascal"):
 
 
 class GoModules:
+    """The `build` artifact source, which compiles binaries with the local Go toolchain."""
+
     name = "build"
 
     def __init__(
         self, cache_root: Path, *, go_cache: str = "", keep: bool = False, go: str = "go"
     ) -> None:
-        """`go_cache`: "" for private caches, "default" for the machine's own (`go env`), or a
-        directory whose `mod` and `build` are used; only private ones are ever removed. `keep`
-        leaves them for another build soon after; the caller then calls `clean`."""
-        # A name that nobody else gives, because all below it is deleted: PAWL_CACHE may name a
-        # directory that others use.
+        """Create the source.
+
+        Args:
+            go_cache: "" for private Go caches, "default" for those of `go env`, or a directory
+                whose `mod` and `build` subdirectories are used. Only private caches are ever
+                removed.
+            keep: Keep the private caches for another build. The caller must then call `clean`.
+        """
+        # This directory is deleted recursively and PAWL_CACHE may be shared, so its name must be
+        # specific to pawl.
         self._root = cache_root / "pawl-go-caches"
         self._lock = cache_root / "build.lock"
         self._go_cache = go_cache
@@ -83,7 +92,7 @@ class GoModules:
 
     async def provide(self, request: Request, into: Path, report: Report) -> Provided:
         if shutil.which(self._go) is None:
-            raise GivesWay("there is no `go` in PATH")
+            raise GivesWay("`go` was not found in PATH")
         if request.platform != Platform.here():
             raise GivesWay(f"pawl builds for this machine only, not for {request.platform}")
         async with turn(self._lock, "is building", report):
@@ -94,8 +103,8 @@ class GoModules:
 
     def clean(self) -> int:
         """Remove the private caches unless a build is using them; return the bytes freed."""
-        with flock(self._lock, wait=False) as got:
-            if not got:
+        with flock(self._lock, wait=False) as locked:
+            if not locked:
                 return 0
             freed = size_of_tree(self._root)
             remove_tree(self._root)
@@ -109,18 +118,19 @@ class GoModules:
         go = Go(self._go, work, self._environment())
         try:
             await self._must_verify(go)
-            upstream, sums, places = await self._upstream(go, request, report)
+            upstream, go_sum_text, module_dirs = await self._upstream(go, request, report)
             await self._must_be_new_enough(go, request, upstream)
             changed = {}
             if request.project == "coredns":
                 changed[MODULES["coredns"]] = "./coredns"
-                source = places[MODULES["coredns"]]
+                source = module_dirs[MODULES["coredns"]]
                 await anyio.to_thread.run_sync(plugins.with_fewer, source, work / "coredns")
             (work / "go.mod").write_text(
                 throwaway_go_mod(request.project, request.version, upstream, changed)
             )
-            # Upstream's own go.sum: every module it pins is checked against what its authors saw.
-            (work / "go.sum").write_text(sums)
+            # Use upstream's go.sum, so that every module is checked against the hash that upstream
+            # pinned.
+            (work / "go.sum").write_text(go_sum_text)
             packages = main_packages(request.components)
             report(ArtifactProgress(text=f"building {request} from Go modules", passing=True))
             counter = PackageCounter(f"building {request.project} {request.version}", report)
@@ -131,11 +141,11 @@ class GoModules:
                 line=counter.downloading,
             )
             if self._go_cache:
-                # A cache that others write to: what lies unpacked there is hashed again.
+                # Other processes can write to a shared cache, so verify the extracted modules.
                 await go.run("mod", "verify")
             counter.total = listed.split().count("true")
-            made = {name: into / _program_name(package) for name, package in packages.items()}
-            async with counter.watching(made):
+            outputs = {name: into / _program_name(package) for name, package in packages.items()}
+            async with counter.watching(outputs):
                 await go.run(
                     *("build", "-mod=mod", "-v", "-trimpath", "-buildvcs=false"),
                     *("-gcflags", "all=-dwarf=false"),
@@ -148,69 +158,78 @@ class GoModules:
         except GoFailed as error:
             if any(sign in str(error) for sign in _UNVERIFIED):
                 raise ArtifactError(
-                    f"Go refused what it got for {request}: {error}. No other source was asked: "
-                    "find out who changed it (a module proxy, a shared module cache)."
+                    f"Go could not verify the modules for {request}: {error}. No other source was "
+                    "tried. Check the module proxy and any shared module cache for tampering."
                 ) from error
             raise GivesWay(f"the build failed: {error}") from error
         finally:
             remove_tree(work)
         method = "Go's checksum database, for the source of a local build"
-        return {c.name: Files({n: made[n] for n in c.binaries}, method) for c in request.components}
+        return {
+            c.name: Files({n: outputs[n] for n in c.binaries}, method) for c in request.components
+        }
 
     async def _upstream(
         self, go: Go, request: Request, report: Report
     ) -> tuple[dict[str, str], str, dict[str, Path]]:
-        """Each upstream module's go.mod, the go.sum files of all of them joined, and where each
-        module lies."""
+        """Download the upstream Go modules.
+
+        Returns:
+            The go.mod text of each module, the merged go.sum text, and each module's directory.
+        """
         modules = upstream_modules(request.project, request.components)
-        wanted = [f"{module}@v{request.version}" for module in modules]
-        report(ArtifactProgress(text=f"downloading {', '.join(wanted)}", passing=True))
-        out = await go.run("mod", "download", "-json", *wanted, may_fail=True)
+        module_versions = [f"{module}@v{request.version}" for module in modules]
+        report(ArtifactProgress(text=f"downloading {', '.join(module_versions)}", passing=True))
+        out = await go.run("mod", "download", "-json", *module_versions, may_fail=True)
         texts: dict[str, str] = {}
-        sums: list[str] = []
-        places: dict[str, Path] = {}
+        go_sum_text: list[str] = []
+        module_dirs: dict[str, Path] = {}
         for item in _json_stream(out):
             if item.error or not item.go_mod:
                 raise GoFailed(f"module {item.path} v{request.version}: {item.error.strip()}")
             texts[item.path] = await anyio.Path(item.go_mod).read_text()
-            places[item.path] = Path(item.dir)
+            module_dirs[item.path] = Path(item.dir)
             sum_file = anyio.Path(item.dir, "go.sum")
             if await sum_file.is_file():
-                sums += (await sum_file.read_text()).splitlines()
+                go_sum_text += (await sum_file.read_text()).splitlines()
         if missing := set(modules) - set(texts):
             raise GivesWay(f"Go could not download {', '.join(sorted(missing))}")
-        return texts, "".join(f"{line}\n" for line in dict.fromkeys(sums)), places
+        return texts, "".join(f"{line}\n" for line in dict.fromkeys(go_sum_text)), module_dirs
 
     async def _must_be_new_enough(
         self, go: Go, request: Request, upstream: Mapping[str, str]
     ) -> None:
-        have = (await go.run("env", "GOVERSION")).strip()
+        installed = (await go.run("env", "GOVERSION")).strip()
         for text in upstream.values():
-            need = go_directive(text)
-            if not go_at_least(have, need):
+            required = go_directive(text)
+            if not go_at_least(installed, required):
                 raise GivesWay(
-                    f"{request.project} {request.version} needs Go {need} or newer, and "
-                    f"{shutil.which(self._go)} is {have or 'unknown'}: install Go {need}"
+                    f"{request.project} {request.version} needs Go {required} or newer, and "
+                    f"{shutil.which(self._go)} is {installed or 'unknown'}: install Go {required}"
                 )
 
     async def _must_verify(self, go: Go) -> None:
-        """Refuse to build while Go is told not to check modules against the checksum database."""
+        """Raise ArtifactError if Go's checksum database is disabled (GOSUMDB=off)."""
         if (await go.run("env", "GOSUMDB")).strip() == "off":
             raise ArtifactError(
-                "GOSUMDB is off, so Go would not verify what it downloads, and pawl does not "
-                "build unverified code. Unset it (`go env -u GOSUMDB`, `unset GOSUMDB`), or name "
-                "the address of a checksum database that you can reach."
+                "GOSUMDB is off, so Go would not verify downloaded modules, and pawl does not "
+                "build unverified code. Unset it (`go env -u GOSUMDB`, `unset GOSUMDB`), or set it "
+                "to a reachable checksum database."
             )
 
     def _make_room(self, request: Request) -> None:
         if not self._go_cache and size_of_tree(self._root) > MAX_CACHE:
             remove_tree(self._root)
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
-        free, need = shutil.disk_usage(self._root).free, NEEDED.get(request.project, NEEDED_OTHERS)
-        if free < need and not self._go_cache:
+        free, required = (
+            shutil.disk_usage(self._root).free,
+            NEEDED.get(request.project, NEEDED_OTHERS),
+        )
+        if free < required and not self._go_cache:
             raise GivesWay(
-                f"a build of {request.project} needs {need >> 30} GiB free below {self._root}, "
-                f"and there are {free / (1 << 30):.1f}; free some, or set PAWL_CACHE"
+                f"a build of {request.project} needs {required >> 30} GiB free in {self._root}, "
+                "but "
+                f"only {free / (1 << 30):.1f} GiB is available; free up space or set PAWL_CACHE"
             )
 
     def _environment(self) -> dict[str, str]:
@@ -221,7 +240,7 @@ class GoModules:
             "GOWORK": "off",
             "GOFLAGS": "-modcacherw",
             "GOGC": GARBAGE,
-            # These name modules that are exempt from verification; no upstream module may be.
+            # These variables exempt modules from verification. No upstream module may be exempt.
             "GOPRIVATE": "none",
             "GONOSUMDB": "none",
             "GOINSECURE": "none",
@@ -233,13 +252,13 @@ class GoModules:
 
 
 def _program_name(package: str) -> str:
-    """Return what `go build` calls the program: the last element that is no major version."""
+    """Return the name that `go build` gives a package's binary, ignoring a /vN path suffix."""
     elements = package.split("/")
     return elements[-2] if re.fullmatch(r"v\d+", elements[-1]) else elements[-1]
 
 
 def _json_stream(text: str) -> list[_Download]:
-    """Go prints one JSON object after the other, without separators."""
+    """Parse the concatenated JSON objects that `go mod download -json` prints."""
     import json  # msgspec has no incremental decoder
 
     decoder, found, at = json.JSONDecoder(), [], 0

@@ -1,13 +1,14 @@
-"""The throw-away Go module that builds unmodified upstream commands. Pure text.
+"""Generate the temporary Go module that builds unmodified upstream commands.
 
-`go install k8s.io/kubernetes/cmd/kubelet@v1.37.0` is refused by Go, because Kubernetes' own go.mod
-replaces its staging modules (k8s.io/api …, all required at v0.0.0) by directories. Those modules
-are published under the matching number v0.37.0. So a module of our own requires k8s.io/kubernetes,
-and requires and replaces each k8s.io module *required at exactly v0.0.0* by its published twin;
-modules with pseudo-versions (k8s.io/utils v0.0.0-2026…) are ordinary dependencies and stay.
+Go rejects `go install k8s.io/kubernetes/cmd/kubelet@v1.37.0`, because the Kubernetes go.mod
+replaces its staging modules (such as k8s.io/api, all required at v0.0.0) with local directories.
+Those modules are published under a matching version, v0.37.0. The generated module therefore
+requires k8s.io/kubernetes, and replaces each k8s.io module that is required at exactly v0.0.0 with
+its published version. Modules with pseudo-versions (k8s.io/utils v0.0.0-2026…) are ordinary
+dependencies and are left unchanged.
 
-The result is the code of the release, byte for byte, with go.sum and the checksum database
-vouching for every module; only the build stamps (commit, date) differ from the official binary.
+The build uses exactly the source code of the release, and go.sum and the checksum database verify
+every module. Only the build metadata (commit, date) differs from the official binary.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ KUBERNETES_MODULE = MODULES["kubernetes"]
 NONE: Mapping[str, str] = MappingProxyType({})
 
 TAGS = {"cri-o": "containers_image_openpgp exclude_graphdriver_btrfs"}
-"""Of projects that would ask for C libraries: GPGME and btrfs's."""
+"""Go build tags that remove a project's dependency on the GPGME and btrfs C libraries."""
 
 _GO = re.compile(r"^go\s+(\d+(?:\.\d+){1,2})\s*$", re.MULTILINE)
 _STAGING = re.compile(r"\b(k8s\.io/[\w.-]+) v0\.0\.0(?=\s|$)")
@@ -34,13 +35,13 @@ _REPLACED = re.compile(
 
 
 def go_directive(go_mod: str) -> str:
-    """Return the Go version that a go.mod asks for; "1.16" if it names none (Go's rule)."""
+    """Return the Go version that a go.mod requires, or Go's default of "1.16" if it has none."""
     match = _GO.search(go_mod)
     return match[1] if match else "1.16"
 
 
 def go_at_least(have: str, need: str) -> bool:
-    """Whether Go `have` ("1.26.8", "go1.24.1", "1.27rc1") can build what needs `need`."""
+    """Return whether a Go version ("1.26.8", "go1.24.1", "1.27rc1") is at least `need`."""
     return _go_key(have) >= _go_key(need)
 
 
@@ -50,24 +51,25 @@ def _go_key(version: str) -> tuple[int, ...]:
 
 
 def upstream_modules(project: str, components: tuple[Component, ...]) -> tuple[str, ...]:
-    """Return the modules whose main packages are to be built."""
+    """Return the Go modules that contain the components' main packages."""
     if project in MODULES:
         return (MODULES[project],)
     return tuple(ETCD_MODULES[name] for c in components for name in c.binaries)
 
 
 def main_packages(components: tuple[Component, ...]) -> dict[str, str]:
-    """Binary name → main package, for all components together."""
+    """Return the Go main package of every binary in the components, by binary name."""
     return {name: package for c in components for name, package in c.packages}
 
 
 def throwaway_go_mod(
     project: str, version: Version, upstream: dict[str, str], changed: Mapping[str, str] = NONE
 ) -> str:
-    """Return the text of the go.mod.
+    """Return the text of the temporary go.mod that builds a project's release.
 
-    `upstream` maps each module of `upstream_modules` to its own go.mod, and `changed` maps those
-    that are built from a copy to its directory.
+    Args:
+        upstream: The go.mod text of each module from `upstream_modules`.
+        changed: The directory of each module that is built from a modified local copy.
     """
     needed = max((go_directive(text) for text in upstream.values()), key=_go_key)
     lines = ["module pawl.invalid/build", "", f"go {needed}", ""]
@@ -77,9 +79,11 @@ def throwaway_go_mod(
     if project == "kubernetes":
         text = upstream[KUBERNETES_MODULE]
         staging = sorted(set(_STAGING.findall(text)))
-        twin = f"v0.{version.minor}.{version.patch}" + (f"-{version.pre}" if version.pre else "")
-        required += [f"\t{name} {twin}" for name in staging]
-        replaced = [f"\t{name} => {name} {twin}" for name in staging]
+        staging_version = f"v0.{version.minor}.{version.patch}" + (
+            f"-{version.pre}" if version.pre else ""
+        )
+        required += [f"\t{name} {staging_version}" for name in staging]
+        replaced = [f"\t{name} => {name} {staging_version}" for name in staging]
         replaced += [f"\t{m[1]} => {m[2]}" for m in _REPLACED.finditer(text)]
         lines += ["replace (", *replaced, ")", ""]
     lines += [f"replace {module} => {directory}" for module, directory in changed.items()]
@@ -88,9 +92,10 @@ def throwaway_go_mod(
 
 
 def link_flags(project: str, version: Version) -> str:
-    """-ldflags: stripped, and the version stamps of the project's own release script or Makefile.
+    """Return the -ldflags value that strips a binary and embeds its version.
 
-    etcd and CoreDNS carry theirs in the source.
+    The version variables match those of the project's release script or Makefile. etcd and CoreDNS
+    need none, because they define their version in the source code.
     """
     flags = ["-s", "-w"]
     if project == "kubernetes":

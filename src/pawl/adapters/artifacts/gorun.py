@@ -1,4 +1,4 @@
-"""Runs the go command: output line by line, ended for good when pawl is interrupted."""
+"""Run the go command, stream its output, and terminate it when pawl is interrupted."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ from pawl.adapters.process_groups import end_group
 from pawl.ports.artifacts import ArtifactProgress, Report
 
 STOP_WITHIN = 5.0
-"""Seconds between SIGTERM and SIGKILL of an interrupted build."""
+"""Seconds between SIGTERM and SIGKILL when a build is interrupted."""
 HEARTBEAT = 3.0
-"""Seconds between signs of life while go is silent."""
+"""Seconds between progress updates while the go command prints nothing."""
 ETA_FROM = 20
-"""An ETA is given once a twentieth is done; what comes before is too small a sample."""
+"""Show a build ETA only after 1/20 of the packages are compiled; earlier estimates are poor."""
 _LAST = 12
-"""Lines of go's messages that an error quotes."""
+"""The number of trailing lines of go's stderr to include in an error message."""
 
 
 class GoFailed(Exception):
-    """`go` ended with an error; the message quotes its last lines."""
+    """The `go` command failed. The message includes the last lines of its stderr."""
 
 
 def _ignore(_: str) -> None:
@@ -37,7 +37,7 @@ def _ignore(_: str) -> None:
 
 
 class Go:
-    """The go command in one directory with one environment."""
+    """Runs the go command with a fixed working directory and environment."""
 
     def __init__(
         self,
@@ -54,11 +54,16 @@ class Go:
     async def run(
         self, *arguments: str, line: Callable[[str], None] = _ignore, may_fail: bool = False
     ) -> str:
-        """Run `go ARGUMENTS`; return its standard output.
+        """Run `go` with the given arguments and return its standard output.
 
-        Each line of standard error goes to `line`. The command leads a process group of its own, so
-        that an interrupt ends its compilers too. Raises GoFailed, except when `may_fail` and there
-        is output to judge by.
+        The command runs in its own process group, so that an interrupt also stops the compilers.
+
+        Args:
+            line: Called with each line of standard error.
+            may_fail: Return the output despite a nonzero exit status, unless the output is empty.
+
+        Raises:
+            GoFailed: The command failed.
         """
         started = time.monotonic()
         process = await anyio.open_process(
@@ -85,7 +90,7 @@ class Go:
         text = b"".join(out).decode(errors="replace")
         if code != 0 and not (may_fail and text):
             quoted = "; ".join(last) or f"exit status {code}"
-            raise GoFailed(f"`go {' '.join(arguments[:2])}` said: {quoted}")
+            raise GoFailed(f"`go {' '.join(arguments[:2])}` failed: {quoted}")
         return text
 
 
@@ -110,10 +115,10 @@ async def _lines(stream: ByteReceiveStream, line: Callable[[str], None], last: d
 
 
 class PackageCounter:
-    """Turns go's lines into "612 of 1,934 packages, about 3 min left".
+    """Converts go's output into progress updates such as "612 of 1,934 packages", with an ETA.
 
-    `total` is the number of packages that are not in the build cache yet, as `go list` finds
-    them stale; `go build -v` names each of those as its compilation starts.
+    `total` is the number of packages that `go list` reports as stale, which are not in the build
+    cache yet. `go build -v` prints the name of each of them when it starts to compile it.
     """
 
     def __init__(
@@ -149,8 +154,10 @@ class PackageCounter:
 
     @asynccontextmanager
     async def watching(self, programs: Mapping[str, Path]) -> AsyncIterator[None]:
-        """While inside, names each program as it appears, and shows that linking goes on:
-        go says nothing for the minute or more that it links."""
+        """Report linking progress and each finished binary while the context is active.
+
+        The go command prints nothing while it links, which can take more than a minute.
+        """
         async with anyio.create_task_group() as group:
             group.start_soon(self._watch, programs)
             try:
@@ -170,7 +177,7 @@ class PackageCounter:
         for name, path in programs.items():
             if name not in self._linked and path.is_file():
                 self._linked.add(name)
-                done = f"{len(self._linked)} of {len(programs)} programs"
+                done = f"{len(self._linked)} of {len(programs)} binaries"
                 self._say(f"built {name} ({done})")
 
     def _say(self, text: str, eta: float | None = None) -> None:

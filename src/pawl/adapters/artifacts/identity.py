@@ -1,8 +1,8 @@
-"""What a binary is, by the build information that Go writes into it. Nothing is run for it.
+"""Identify a Go binary from its embedded build information, without running it.
 
-A directory given by hand, a mirror, or a build gone astray can hold something else than its name
-says. Official binaries since Go 1.24, and builds from modules, tell their release; older ones tell
-the program alone.
+A local directory, a mirror or a faulty build can provide a binary that does not match its file
+name. Official binaries built with Go 1.24 or later, and binaries built from modules, record their
+release version. Older binaries record only their main package.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ from pawl.model.version import Version
 from pawl.rules.etcd import WITHOUT_ETCDUTL
 
 _OF_A_COMMIT = re.compile(r"\d{14}-[0-9a-f]{12}")
-"""What Go writes for a build between releases: "v0.0.0-20260819101112-0123456789ab"."""
+"""Matches a Go pseudo-version, such as "v0.0.0-20260819101112-0123456789ab"."""
 
 
 def check_identity(name: str, path: Path, version: Version, *, must_tell: bool = False) -> None:
-    """Raise ArtifactError when `path` is not the binary `name` of this release. `must_tell`: also
-    when it does not say which release it is of, or that its source was changed."""
+    """Raise ArtifactError unless the file at `path` is the binary `name` at the given version.
+
+    Args:
+        must_tell: Also reject a binary that records no version or was built from modified source.
+    """
     if name in ETCD_MODULES and version.minor_line == WITHOUT_ETCDUTL and not must_tell:
         return  # etcd 3.4 predates these modules, and its builds do not record their release
     package = GO_PACKAGES[name]
@@ -32,25 +35,25 @@ def check_identity(name: str, path: Path, version: Version, *, must_tell: bool =
             info = pull(file)
     except NotGo as error:
         raise ArtifactError(
-            f"{path} is not {name} {version}: {error}. It was not taken."
+            f"{path} is not {name} {version}: {error}. The file was rejected."
         ) from error
     release = _release(info, package)
     plain = release if must_tell else release.partition("+")[0]
     if info.path != package or (plain != str(version) and (plain or must_tell)):
-        what = f"{info.path or 'a Go program'} {release or 'of a release that it does not tell'}"
+        actual = f"{info.path or 'a Go binary'} {release or 'with an unknown version'}"
         raise ArtifactError(
-            f"{path} is not {name} {version}: by its build information it is {what}. "
-            "It was not taken; name the place that holds the right one."
+            f"{path} is not {name} {version}: its build information identifies it as {actual}. "
+            "The file was rejected. Specify a source that has the correct binary."
         )
 
 
 def _release(info: BuildInfo, package: str) -> str:
-    """Return the release of the module that holds the program ("1.37.0"); "" if not told."""
+    """Return the version ("1.37.0") of the Go module that contains `package`; "" if unknown."""
     module = next((m for m in (info.main, *info.deps) if _within(package, m)), "")
-    told = info.main_version if module == info.main else info.deps.get(module, "")
-    if told in ("", "(devel)") or _OF_A_COMMIT.search(told):
+    recorded = info.main_version if module == info.main else info.deps.get(module, "")
+    if recorded in ("", "(devel)") or _OF_A_COMMIT.search(recorded):
         return ""
-    return told.removeprefix("v")
+    return recorded.removeprefix("v")
 
 
 def _within(package: str, module: str) -> bool:

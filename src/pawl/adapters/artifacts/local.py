@@ -1,10 +1,9 @@
-"""Binaries from a directory that somebody else filled.
+"""Provide binaries from a local directory that the operator has populated.
 
-DIR/<binary>, DIR/bin/<binary> and the layout of the hosts, DIR/<component>/<version>/<binary>, are
-looked at. A binary is taken when its SHA-256 stands in the file SHA256SUMS (the format of
-sha256sum) beside it: the user's own word, for own builds and for releases that pawl does not know.
-Without that line it must be the file that its project released, by the checksums that came with
-pawl.
+pawl searches DIR/<component>/<version>/<binary> (the layout on hosts), DIR/<binary> and
+DIR/bin/<binary>. A binary is accepted if its SHA-256 matches the SHA256SUMS file (in sha256sum
+format) in the same directory. This allows custom builds and releases that pawl does not know. A
+binary that is not listed there must match the upstream checksum in pawl's release data.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from pawl.model.errors import ArtifactError
 from pawl.ports.artifacts import Report
 
 Known = Callable[[str, str, str], Sums | None]
-"""(project, version, platform) -> the checksums of that release."""
+"""A function that returns the checksums of a release, given its project, version and platform."""
 
 _SUM = re.compile(r"^([0-9a-fA-F]{64})[ \t]+\*?(\S.*)$")
 
 
 def parse_sums(text: str) -> dict[str, str]:
-    """File name → lower-case SHA-256 from the lines that sha256sum writes."""
+    """Parse sha256sum output into lowercase SHA-256 digests by file name."""
     found = {}
     for line in text.splitlines():
         if match := _SUM.match(line.strip()):
@@ -38,6 +37,8 @@ def parse_sums(text: str) -> dict[str, str]:
 
 
 class LocalDirectory:
+    """The `local` artifact source, which copies and verifies binaries from a directory."""
+
     name = "local"
 
     def __init__(self, directory: Path, *, known: Known = published) -> None:
@@ -59,7 +60,7 @@ class LocalDirectory:
             if files := self._component(component, request, into):
                 served[component.name] = files
         if not served:
-            raise GivesWay(f"{self._directory} holds none of {request}")
+            raise GivesWay(f"{self._directory} does not contain {request}")
         return served
 
     def _component(self, component: Component, request: Request, into: Path) -> Files | None:
@@ -73,23 +74,30 @@ class LocalDirectory:
     def _taken(
         self, directory: Path, files: dict[str, Path], request: Request, into: Path
     ) -> Files:
-        """Copy the files and verify the copies, which nobody else can change afterwards.
+        """Copy binaries to a private directory and verify the copies, which others cannot modify.
 
-        Raises ArtifactError with every file for which there is no checksum.
+        Raises:
+            ArtifactError: A file has no checksum or does not match it. The error lists all such
+                files.
         """
-        sums_file = directory / "SHA256SUMS"
-        own = parse_sums(sums_file.read_text(errors="replace")) if sums_file.is_file() else {}
+        checksum_file = directory / "SHA256SUMS"
+        local_checksums = (
+            parse_sums(checksum_file.read_text(errors="replace")) if checksum_file.is_file() else {}
+        )
         release = self._known(request.project, str(request.version), str(request.platform))
         released = release.binaries if release else {}
         copies = {name: into / name for name in files}
         problems = []
         for name, path in files.items():
             actual, _ = copy_hashed(path, copies[name], mode=0o600)
-            if name in own:
-                if actual != own[name]:
-                    problems.append(f"{path} has SHA-256 {actual}, {sums_file} says {own[name]}")
+            if name in local_checksums:
+                if actual != local_checksums[name]:
+                    problems.append(
+                        f"{path} has SHA-256 {actual}, but {checksum_file} lists "
+                        f"{local_checksums[name]}"
+                    )
             elif name not in released:
-                problems.append(f"{path}: nothing vouches for it (its SHA-256 is {actual})")
+                problems.append(f"{path} has no known checksum (its SHA-256 is {actual})")
             elif actual != released[name]:
                 problems.append(
                     f"{path} has SHA-256 {actual}, but {name} {request.version} was released with "
@@ -99,8 +107,11 @@ class LocalDirectory:
             for copy in copies.values():
                 copy.unlink()
             raise ArtifactError(
-                "; ".join(problems) + ". Nothing was taken from there. Compare each with what its "
-                f"builder told you; when it is right, write it into {sums_file}: `sha256sum NAME`."
+                "; ".join(problems) + ". No files were imported. Compare each checksum with the "
+                f"one from the file's builder. If they match, add it to {checksum_file}: "
+                "`sha256sum NAME`."
             )
-        methods = {"a local SHA256SUMS file" if name in own else RELEASE_DATA for name in files}
+        methods = {
+            "a local SHA256SUMS file" if name in local_checksums else RELEASE_DATA for name in files
+        }
         return Files(copies, "; ".join(sorted(methods)))

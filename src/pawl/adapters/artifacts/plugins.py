@@ -1,8 +1,8 @@
-"""CoreDNS with the plug-ins that kubeadm's Corefile names, and no others.
+"""Limit a CoreDNS build to the plugins that kubeadm's Corefile uses.
 
-Upstream compiles in what core/plugin/zplugin.go imports, a file that `go generate` writes from
-plugin.cfg; whoever wants fewer writes it anew (https://coredns.io/manual/toc/#from-source). All
-plug-ins together bring the client libraries of three clouds, which take most of the build's time.
+CoreDNS includes the plugins that core/plugin/zplugin.go imports. `go generate` writes that file
+from plugin.cfg, and a custom build regenerates it (https://coredns.io/manual/toc/#from-source). The
+full plugin set depends on the client libraries of three clouds, which take most of the build time.
 """
 
 from __future__ import annotations
@@ -16,12 +16,14 @@ PLUGINS = (
     *("cache", "errors", "forward", "health", "kubernetes", "loadbalance", "log", "loop"),
     *("metrics", "ready", "reload"),
 )
-"""Those of the Corefile in kubeadm's cmd/kubeadm/app/phases/addons/dns/manifests.go (`metrics` is
-called `prometheus` there), and `log`, with which people look at what is asked."""
+"""The CoreDNS plugins in kubeadm's Corefile, plus `log` for debugging queries.
+
+Source: cmd/kubeadm/app/phases/addons/dns/manifests.go, where `metrics` is called `prometheus`.
+"""
 
 
 def with_fewer(source: Path, copy: Path) -> None:
-    """Copy CoreDNS's module from `source` to the new directory `copy`, with `PLUGINS` alone."""
+    """Copy the CoreDNS module from `source` to a new directory, and enable only `PLUGINS`."""
     shutil.copytree(source, copy, copy_function=shutil.copyfile)
     imports = "".join(f'\t_ "{MODULES["coredns"]}/plugin/{name}"\n' for name in PLUGINS)
     (copy / "core/plugin/zplugin.go").write_text(f"package plugin\n\nimport (\n{imports})\n")

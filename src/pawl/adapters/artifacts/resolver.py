@@ -1,8 +1,8 @@
-"""The one resolver: sources in order, each of which serves or says why it does not.
+"""Resolve artifacts by trying each configured source in order.
 
-Everything a source brings passes the same gate: the binary must be what its name says, is stored by
-content, and handed out from the cache after its hash was verified. A line says who served what was
-not there yet.
+All sources are subject to the same checks: a binary must match its name and version, is stored in
+the cache by content, and is returned only after its hash is verified. A progress message names the
+source of each newly fetched artifact.
 
 Unofficial builds share the cache, but are served only if their source is in the configured order.
 """
@@ -34,16 +34,18 @@ from pawl.ports.artifacts import Artifact, ArtifactProgress, Report, silent
 log = logging.getLogger(__name__)
 
 CACHE = "cache"
-"""The word for the cache in the order of sources; it is not a Source, all others end in it."""
+"""The name of the cache in `artifacts.sources`. It is not a `Source`, but stores their results."""
 UNOFFICIAL = {"build": "was built on this machine", "conda-forge": "was built by conda-forge"}
 """The sources whose binaries differ from the official releases, each with its origin."""
 
 
 class Resolver:
-    """Implements pawl.ports.artifacts.Artifacts.
+    """Fetches artifacts from the first source that has them. Implements the `Artifacts` port.
 
-    `order` holds sources and, once, the word "cache". `max_bytes` bounds the cache: after each
-    fetch that stored something, the longest unused artefacts go.
+    Args:
+        order: The sources in order of preference, including the string "cache" once.
+        max_bytes: The cache size limit. After a fetch stores new files, the least recently used
+            artifacts are removed to meet it.
     """
 
     def __init__(
@@ -69,11 +71,11 @@ class Resolver:
         progress: Report = silent,
     ) -> Artifact:
         platform = replace(self._platform, arch=processor or self._platform.arch)
-        components, wanted = expand(component), parse_version(component, version)
-        parts = tuple(as_released(part, wanted) for part in components)
+        components, target_version = expand(component), parse_version(component, version)
+        parts = tuple(as_released(part, target_version) for part in components)
         await anyio.to_thread.run_sync(self._cache.prepare)
-        request: Request | None = Request(parts, wanted, platform)
-        got: dict[str, Artifact] = {}
+        request: Request | None = Request(parts, target_version, platform)
+        fetched: dict[str, Artifact] = {}
         reasons: list[str] = []
         for source in self._order:
             if request is None:
@@ -85,30 +87,30 @@ class Resolver:
                     served = await self._from_source(source, request, progress)
             except OSError as error:
                 raise ArtifactError(
-                    f"{request} could not be kept: {error.filename or self._cache.root}: "
+                    f"cannot store {request}: {error.filename or self._cache.root}: "
                     f"{error.strerror or error}. Fix that, or set PAWL_CACHE to a directory "
                     "with a few gigabytes free."
                 ) from error
             except GivesWay as reason:
                 name = source if isinstance(source, str) else source.name
                 reasons.append(f"{name}: {reason}")
-                log.debug("%s %s: not from %s: %s", component, wanted, name, reason)
+                log.debug("%s %s: not from %s: %s", component, target_version, name, reason)
                 continue
-            got |= served
+            fetched |= served
             request = request.without(tuple(served))
         if request is not None:
             raise ArtifactError(
                 f"no source has {request} for {platform}:\n"
                 + "\n".join(f"  - {r}." for r in reasons or ["no source is configured"])
             )
-        files = tuple(f for part in parts for f in got[part.name].files)
-        sources = tuple(dict.fromkeys(a.source for a in got.values()))
+        files = tuple(f for part in parts for f in fetched[part.name].files)
+        sources = tuple(dict.fromkeys(a.source for a in fetched.values()))
         return Artifact(
             component=component,
-            version=wanted,
+            version=target_version,
             files=files,
             source="; ".join(sources),
-            verified_by="; ".join(dict.fromkeys(a.verified_by for a in got.values())),
+            verified_by="; ".join(dict.fromkeys(a.verified_by for a in fetched.values())),
         )
 
     async def held(self, component: str) -> tuple[Version, ...]:
@@ -126,7 +128,7 @@ class Resolver:
     async def take(
         self, component: str, version: str, source: Source, *, progress: Report = silent
     ) -> Artifact:
-        """Fetch from this one source, whatever the cache holds: `artifact import`."""
+        """Fetch an artifact from one source, ignoring cached copies, for `artifact import`."""
         only = Resolver(self._cache, (source,), max_bytes=self._max_bytes, platform=self._platform)
         return await only.fetch(component, version, progress=progress)
 
@@ -144,23 +146,24 @@ class Resolver:
             elif not self._allows(found.source):
                 origin = found.source.partition(" ")[0]
                 damage.append(
-                    f"its {part.name} {request.version} {UNOFFICIAL[origin]}, and `{origin}` is "
+                    f"the cached {part.name} {request.version} {UNOFFICIAL[origin]}, and "
+                    f"`{origin}` is "
                     "not among the sources (artifacts.sources, or --source)"
                 )
             else:
                 served[part.name] = found
         if not served:
-            raise GivesWay("; ".join(damage) or "not there yet")
+            raise GivesWay("; ".join(damage) or "not cached")
         return served
 
     async def _from_source(
         self, source: Source, request: Request, progress: Report
     ) -> dict[str, Artifact]:
-        what = f"{request.project} {request.version}"
-        lock = self._cache.root / "locks" / what.replace(" ", "-")
-        async with turn(lock, f"is fetching {what}", progress) as waited:
+        release = f"{request.project} {request.version}"
+        lock = self._cache.root / "locks" / release.replace(" ", "-")
+        async with turn(lock, f"is fetching {release}", progress) as waited:
             if waited and CACHE in self._order:
-                # The process that held the lock has very likely just fetched the same.
+                # The process that held the lock has probably just fetched the same artifact.
                 try:
                     return await self._from_cache(request, progress)
                 except GivesWay:
@@ -183,7 +186,7 @@ class Resolver:
         served = {}
         for name, files in provided.items():
             for binary, path in files.items():
-                if not binary.endswith(PACKAGES):  # its source has looked at the program in it
+                if not binary.endswith(PACKAGES):  # the source verified the binary inside
                     check_identity(binary, path, request.version)
             served[name] = await anyio.to_thread.run_sync(
                 self._cache.store,

@@ -1,15 +1,15 @@
-"""Whether a binary was signed by Kubernetes' release process: cosign's keyless signatures.
+"""Verify the keyless cosign signatures of the Kubernetes release process.
 
-Beside each binary lie `NAME.sig`, a signature of its SHA-256, and `NAME.cert`, the certificate of
-the key that made it. Sigstore's authority gives such a certificate for some minutes to who proved
-an identity to an issuer. Identity, issuer and file names are those of
-https://kubernetes.io/docs/tasks/administer-cluster/verify-signed-artifacts/, the encodings those
-that sigs.k8s.io/release-sdk writes (v0.13.1, sign/file.go).
+Each binary is published with `NAME.sig`, a signature of its SHA-256, and `NAME.cert`, the
+certificate of the signing key. Sigstore's CA issues such a certificate, valid for a few minutes, to
+a signer who has authenticated with an identity provider (the issuer). The identity, issuer and file
+names are from https://kubernetes.io/docs/tasks/administer-cluster/verify-signed-artifacts/. The
+encodings are those that sigs.k8s.io/release-sdk writes (v0.13.1, sign/file.go).
 
-Proven: the authority gave a certificate to that identity, and its key signed these bytes. Not
-proven: that it signed while the certificate was valid, and that the signature stands in Sigstore's
-public log; both need that log. The sigstore library (4.5) always asks for it, in a bundle that
-does not lie there.
+Verification proves that the CA issued a certificate to that identity and that its key signed the
+file. It does not prove that the certificate was valid at signing time or that the signature is in
+Sigstore's transparency log, because both checks need that log. The sigstore library (4.5) cannot be
+used, because it requires a bundle with the log entry, which is not published with the binaries.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ IDENTITY = "krel-staging@k8s-releng-prod.iam.gserviceaccount.com"
 ISSUER = "https://accounts.google.com"
 _ISSUER_V1 = ObjectIdentifier("1.3.6.1.4.1.57264.1.1")
 _ISSUER_V2 = ObjectIdentifier("1.3.6.1.4.1.57264.1.8")
-"""The issuer as bare text, and as a DER string (Fulcio's docs/oid-info.md)."""
+"""The OIDs of the issuer extension as raw text and as a DER string (Fulcio docs/oid-info.md)."""
 _UTF8 = 0x0C
 
 
 class NotSigned(Exception):
-    """The signature proves nothing. `str(error)` says why, a clause without a full stop."""
+    """Cosign signature verification failed. The message is a clause without a final period."""
 
 
 def authorities() -> tuple[x509.Certificate, ...]:
-    """Sigstore's authority as it was in September 2026: it signs since April 2022."""
+    """Return Sigstore's CA certificates as of September 2026, in use since April 2022."""
     pem = resources.files("pawl.adapters.artifacts").joinpath("fulcio.pem").read_bytes()
     return tuple(x509.load_pem_x509_certificates(pem))
 
@@ -45,31 +45,41 @@ def authorities() -> tuple[x509.Certificate, ...]:
 def check(
     sha256: str, signature: bytes, certificate: bytes, trusted: tuple[x509.Certificate, ...]
 ) -> None:
-    """Raise NotSigned unless Kubernetes' release process signed a file with this SHA-256 (hex).
-    `signature` and `certificate` are what lies beside the binary."""
+    """Verify that the Kubernetes release process signed a file.
+
+    Args:
+        sha256: The file's SHA-256 in hexadecimal.
+        signature: The content of the `.sig` file that is published with the binary.
+        certificate: The content of the `.cert` file.
+        trusted: The CAs that may have issued the certificate.
+
+    Raises:
+        NotSigned: Verification failed.
+    """
     try:
         pem = certificate if b"-----BEGIN" in certificate else base64.b64decode(certificate)
         leaf = x509.load_pem_x509_certificate(pem)
-        made = base64.b64decode(signature, validate=False)
+        raw_signature = base64.b64decode(signature, validate=False)
         issuers, names = _issuers(leaf), _names(leaf)
-        signs = ExtendedKeyUsageOID.CODE_SIGNING in _usages(leaf)
+        allows_code_signing = ExtendedKeyUsageOID.CODE_SIGNING in _usages(leaf)
     except (ValueError, binascii.Error, x509.DuplicateExtension) as error:
         raise NotSigned(f"its certificate or signature cannot be read ({error})") from error
     if not any(_gave(authority, leaf) for authority in trusted):
         raise NotSigned("its certificate is not from Sigstore")
-    if not signs or names != [IDENTITY] or issuers != {ISSUER}:
-        raise NotSigned(f"it was signed by {', '.join(names) or 'nobody'}, not by {IDENTITY}")
+    if not allows_code_signing or names != [IDENTITY] or issuers != {ISSUER}:
+        signer = ", ".join(names) or "an unknown identity"
+        raise NotSigned(f"it was signed by {signer}, not by {IDENTITY}")
     key = leaf.public_key()
     if not isinstance(key, ec.EllipticCurvePublicKey):
-        raise NotSigned("its certificate has a key of another kind")
+        raise NotSigned("its certificate has an unsupported key type")
     try:
-        key.verify(made, bytes.fromhex(sha256), ec.ECDSA(utils.Prehashed(hashes.SHA256())))
+        key.verify(raw_signature, bytes.fromhex(sha256), ec.ECDSA(utils.Prehashed(hashes.SHA256())))
     except InvalidSignature as error:
-        raise NotSigned("the signature is of another file") from error
+        raise NotSigned("the signature does not match the file") from error
 
 
 def _gave(authority: x509.Certificate, leaf: x509.Certificate) -> bool:
-    """Whether the authority issued the certificate, while it was valid itself."""
+    """Return whether the CA issued the certificate during the CA's own validity period."""
     try:
         leaf.verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature):
@@ -95,7 +105,7 @@ def _usages(leaf: x509.Certificate) -> tuple[ObjectIdentifier, ...]:
 
 
 def _issuers(leaf: x509.Certificate) -> set[str]:
-    """Who vouched for the identity, as each extension that tells it says."""
+    """Return the identity providers that the certificate's Fulcio issuer extensions name."""
     found = set()
     for extension in leaf.extensions:
         if not isinstance(extension.value, x509.UnrecognizedExtension):

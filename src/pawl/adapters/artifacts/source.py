@@ -1,15 +1,15 @@
-"""What a source of binaries is: it serves a binary, or says why it does not.
+"""The interface that every artifact source implements.
 
-The contract, which tests/conformance/test_artifact_sources.py holds every source to:
-- `provide` runs nothing that it got, and returns only what it verified: against a checksum that
-  came with pawl or that the user gave, against a signature, or by building it;
-- it puts complete binaries into the given directory, or nothing that anybody will use;
-- it returns components that were asked for, each with all of its binaries. Others of the same
-  release that came along are kept too;
-- it raises `GivesWay` when it cannot serve, within 5 s when the reason is that it cannot be
-  reached, so that the next source is asked;
-- it raises ArtifactError, which ends the whole fetch, when what it got contradicts a checksum or a
-  signature: that is no reason to look elsewhere quietly.
+tests/conformance/test_artifact_sources.py checks this contract for `provide`:
+- It never runs a fetched file, and returns only files that it built or verified against a signature
+  or a checksum from pawl or the user.
+- It writes complete binaries to the given directory. Partial files are never used.
+- It returns requested components, each with all of its binaries. It may also return other
+  components of the same release, which are cached too.
+- It raises `GivesWay` if it cannot provide the artifact, so that the next source is tried. An
+  unreachable source must do so within 5 s.
+- It raises ArtifactError if a file does not match its checksum or signature. This aborts the fetch,
+  because silently trying another source would hide possible tampering.
 """
 
 from __future__ import annotations
@@ -24,20 +24,20 @@ from pawl.model.version import Version
 from pawl.ports.artifacts import Report
 
 WAYS_OUT = (
-    "run `pawl data update`, or put the binaries into a directory, their SHA-256 into a file "
-    "SHA256SUMS beside them, and name it (artifacts.local, or --from)"
+    "run `pawl data update`, or put the binaries in a directory with a SHA256SUMS file that lists "
+    "their checksums, and specify that directory (artifacts.local, or --from)"
 )
-"""What to do about a release whose binaries nothing vouches for."""
+"""The advice in error messages about binaries that pawl cannot verify."""
 RELEASE_DATA = "the checksum in pawl's release data"
 
 
 class GivesWay(Exception):
-    """Says that a source cannot serve; `str(error)` is the reason, without a full stop."""
+    """A source cannot provide an artifact. The message is the reason, without a final period."""
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """Components of one project at one version for one platform."""
+    """A request for components of one project, at one version and for one platform."""
 
     components: tuple[Component, ...]
     version: Version
@@ -48,7 +48,7 @@ class Request:
         return self.components[0].project
 
     def without(self, served: Sequence[str]) -> Request | None:
-        """Return the rest of the request, or None if all of it was served."""
+        """Return a request for the components that are not in `served`, or None if none remain."""
         rest = tuple(c for c in self.components if c.name not in served)
         return Request(rest, self.version, self.platform) if rest else None
 
@@ -74,7 +74,7 @@ class Source(Protocol):
 
     @property
     def place(self) -> str:
-        """Where it looks: a path or an address, for the line that says who served."""
+        """The path or URL of the source, shown in progress messages."""
         ...
 
     async def provide(self, request: Request, into: Path, report: Report) -> Provided: ...

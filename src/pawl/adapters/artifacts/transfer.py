@@ -1,4 +1,4 @@
-"""Downloads from one place: bounded, hashed while they come, given up when nothing comes."""
+"""Download files over HTTP with size limits, checksum verification and timeouts."""
 
 from __future__ import annotations
 
@@ -19,21 +19,21 @@ from pawl.model.errors import ArtifactError
 from pawl.ports.artifacts import ArtifactProgress, Report
 
 REACH_WITHIN = 5.0
-"""Seconds in which an answer must begin, name resolution and redirects included."""
+"""Seconds to wait for the start of an HTTP response, including DNS lookups and redirects."""
 STALL = 20.0
-"""Seconds without a byte after which a running download is given up."""
+"""Seconds without any data after which a download is aborted."""
 MAX_FILE = 1 << 30
-"""Bytes. The largest upstream file, a server archive, has some 400 MB."""
+"""The maximum download size in bytes. The largest upstream archive is about 400 MB."""
 MAX_SMALL = 1 << 16
-"""Bytes of a signature or certificate: they have below 4 KB."""
+"""The maximum size in bytes of a signature or certificate. Real ones are under 4 KB."""
 
 
 class Absent(GivesWay):
-    """The place has no such file."""
+    """The requested file does not exist on the server or in the repository."""
 
 
 class Transfer:
-    """Downloads from `base` into the directory `into`."""
+    """Downloads files from the URL `base` into the directory `into`."""
 
     def __init__(
         self,
@@ -48,28 +48,34 @@ class Transfer:
         self.base, self.into, self.report = base, into, report
 
     async def small(self, where: str, most: int = MAX_SMALL) -> bytes:
-        """Return a file of at most so many bytes; raise Absent if there is none."""
-        async with self._answer(where) as answer:
+        """Download a file of up to `most` bytes into memory; raise Absent if it does not exist."""
+        async with self._answer(where) as response:
             data = bytearray()
-            async for chunk in answer.aiter_bytes():
+            async for chunk in response.aiter_bytes():
                 data += chunk
                 if len(data) > most:
                     raise GivesWay(f"{self.base}/{where} is larger than {most} bytes")
             return bytes(data)
 
     async def file(self, where: str, expected: str = "", name: str = "") -> tuple[Path, str]:
-        """Stream to a file of this name, or its own; return it and its SHA-256. `expected` is a
-        checksum with its kind ("sha512:…"): a file that does not match is removed, and raises
-        ArtifactError."""
-        kind, _, wanted = (expected or "sha256:").partition(":")
+        """Download a file to disk, and return its path and checksum (SHA-256 by default).
+
+        Args:
+            expected: The expected checksum with its algorithm, such as "sha512:…".
+            name: The local file name. Defaults to the remote name.
+
+        Raises:
+            ArtifactError: The checksum does not match. The file is removed.
+        """
+        kind, _, expected_digest = (expected or "sha256:").partition(":")
         digest, done, started = hashlib.new(kind), 0, time.monotonic()
         name = name or where.rsplit("/", 1)[-1]
         target = self.into / name
-        async with self._answer(where) as answer:
-            length = answer.headers.get("content-length", "")
+        async with self._answer(where) as response:
+            length = response.headers.get("content-length", "")
             total = int(length) if length.isdecimal() else 0
             async with await anyio.open_file(target, "wb") as out:
-                async for chunk in answer.aiter_bytes():
+                async for chunk in response.aiter_bytes():
                     done += len(chunk)
                     if done > MAX_FILE:
                         raise GivesWay(f"{self.base}/{where} is larger than {MAX_FILE >> 20} MiB")
@@ -83,54 +89,56 @@ class Transfer:
                             passing=True,
                         )
                     )
-        actual, what = digest.hexdigest(), kind.replace("sha", "SHA-")
-        if wanted and actual != wanted:
+        actual, algorithm = digest.hexdigest(), kind.replace("sha", "SHA-")
+        if expected_digest and actual != expected_digest:
             target.unlink()
             raise changed(
                 f"{self.base}/{where}",
-                f"its {what} is {actual}, and its project published {wanted}",
+                f"its {algorithm} is {actual}, but the published checksum is {expected_digest}",
             )
         return target, actual
 
     @asynccontextmanager
     async def _answer(self, where: str) -> AsyncIterator[httpx2.Response]:
-        """Yield the answer if it begins in time; raise GivesWay for any failure."""
+        """Send a GET request and yield the streaming response; raise GivesWay on any failure."""
         url = f"{self.base}/{where}"
         try:
             with anyio.fail_after(self._within):
-                answer = await self._client.send(
+                response = await self._client.send(
                     self._client.build_request("GET", url), stream=True
                 )
         except (TimeoutError, httpx2.TransportError) as error:
             self._reach.mark_down(self.base)
-            reason = cause(error, f"no answer within {self._within:g} s")
+            reason = cause(error, f"no response within {self._within:g} s")
             raise GivesWay(f"{self.base} cannot be reached ({reason})") from error
-        except httpx2.RequestError as error:  # redirects without end
-            raise GivesWay(f"{url} leads nowhere ({error})") from error
+        except httpx2.RequestError as error:  # too many redirects
+            raise GivesWay(f"the request for {url} failed ({error})") from error
         try:
             self._reach.mark_up(self.base)
-            if answer.status_code == httpx2.codes.NOT_FOUND:
+            if response.status_code == httpx2.codes.NOT_FOUND:
                 raise Absent(f"{url} does not exist")
-            if answer.is_error:
-                raise GivesWay(f"{url} answered {answer.status_code}")
-            yield answer
+            if response.is_error:
+                raise GivesWay(f"{url} returned HTTP {response.status_code}")
+            yield response
         except httpx2.RequestError as error:
-            raise GivesWay(f"{url} broke off ({error or 'no byte came any more'})") from error
+            raise GivesWay(
+                f"the download of {url} was interrupted ({error or 'no more data arrived'})"
+            ) from error
         finally:
-            await answer.aclose()
+            await response.aclose()
 
 
 @asynccontextmanager
 async def connected(
     trusted: Callable[[httpx2.URL], bool] = on_tls,
 ) -> AsyncIterator[httpx2.AsyncClient]:
-    """Yield a client that asks only `trusted` addresses, redirects included."""
+    """Yield an HTTP client that rejects any URL or redirect for which `trusted` returns false."""
 
     async def refuse(request: httpx2.Request) -> None:
         if not trusted(request.url):
             raise GivesWay(
-                f"{request.url.host} would be asked without TLS: anybody on the way could change "
-                "what it gives"
+                f"refusing to download from {request.url.host} without TLS, because the response "
+                "could be modified in transit"
             )
 
     timeout = httpx2.Timeout(STALL, connect=REACH_WITHIN)
@@ -145,7 +153,7 @@ async def connected(
 
 def changed(url: str, why: str) -> ArtifactError:
     return ArtifactError(
-        f"{url} is not what its project released: {why}. It was thrown away and no other source "
-        "was asked: find out who changed it (a proxy, a mirror), then fetch again or name another "
-        "source with --source."
+        f"{url} does not match the published release: {why}. The file was discarded and no other "
+        "source was tried. Check whether a proxy or mirror modified it, then fetch again or select "
+        "another source with --source."
     )

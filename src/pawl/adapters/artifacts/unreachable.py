@@ -1,7 +1,7 @@
-"""Remembers for a while which sources could not be reached, so that no run waits twice.
+"""Remember recently unreachable artifact sources, to avoid repeated connection timeouts.
 
-The memory is a small file in the cache: several pawl processes after one another (a script that
-fetches one component at a time) pay the waiting time once.
+The state is a small file in the cache, so that consecutive pawl processes (such as those of a
+script that fetches one component at a time) wait for the timeout only once.
 """
 
 from __future__ import annotations
@@ -15,16 +15,18 @@ import msgspec
 from pawl.adapters.files import write_atomic
 
 REMEMBERED = 300.0
-"""Seconds for which an unreachable place is not asked again."""
+"""Seconds to wait before contacting an unreachable artifact source again."""
 
 
 class Reach:
+    """Records in a file when each download URL was last found to be unreachable."""
+
     def __init__(self, path: Path, *, clock: Callable[[], float] = time.time) -> None:
         self._path = path
         self._clock = clock
 
     def down_since(self, place: str) -> float | None:
-        """When `place` was last found unreachable, if that is recent; else None."""
+        """Return the Unix time at which a URL was last unreachable, or None if not recently."""
         at = self._read().get(place)
         if at is None or not 0 <= self._clock() - at < REMEMBERED:
             return None
@@ -36,9 +38,9 @@ class Reach:
         self._write(recent | {place: now})
 
     def mark_up(self, place: str) -> None:
-        known = self._read()
-        if known.pop(place, None) is not None:
-            self._write(known)
+        failures = self._read()
+        if failures.pop(place, None) is not None:
+            self._write(failures)
 
     def _read(self) -> dict[str, float]:
         try:

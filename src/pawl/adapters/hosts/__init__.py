@@ -1,4 +1,7 @@
-"""Hosts over SSH: verified host keys, one kept connection each, every change behind the guard."""
+"""Access hosts over SSH, with verified host keys and one persistent connection per host.
+
+Changes to a host go through the guard script (guard.sh), which enforces locking and fencing.
+"""
 
 from pawl.adapters.hosts.connection import Connections, Ran
 from pawl.adapters.hosts.inventory import Inventory

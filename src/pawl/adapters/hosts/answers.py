@@ -1,4 +1,4 @@
-"""What a host answers may be anything. Where it cannot be read, that host alone is unread."""
+"""Handle malformed output from a host, so that only that host is reported as unreachable."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pawl.model.text import line
 
 @contextmanager
 def answer_of(host: str) -> Iterator[None]:
-    """Turn whatever the reading of a host's answer raises into `Unreachable`: libraries for base64,
-    JSON and certificates each have errors of their own."""
+    """Convert any exception raised while parsing a host's output into `Unreachable`.
+
+    The base64, JSON and certificate libraries each raise their own exception types.
+    """
     try:
         yield
     except PawlError:
         raise
     except Exception as error:
-        raise Unreachable(
-            f"{host} answers what makes no sense: {line(repr(error)[:300])}"
-        ) from error
+        raise Unreachable(f"{host} returned malformed output: {line(repr(error)[:300])}") from error

@@ -1,14 +1,14 @@
-"""One kept SSH connection for each host, on which every command runs as root.
+"""Run commands as root over one persistent SSH connection per host.
 
-Another SSH user than root gets there by `sudo`, which must ask for nothing. Whether it lets him is
-found out when the connection is made, so that no command has to think of it.
+An SSH user other than root needs passwordless `sudo`. pawl checks this once when it connects, so
+that individual commands do not have to.
 
-Each command that changes something has a session and a `sudo` of its own, so that the host logs it.
-Those that only read, and come often, share one shell (`ask`).
+Each command that changes a host gets its own SSH session and `sudo` call, so that the host logs it.
+Frequent read-only commands share one persistent shell (`ask`).
 
-A connection that missed a deadline serves nobody anew, for behind a silent peer it cannot be told
-from a dead one.
-Who uses it already keeps it: a question that was late must not break off an upload beside it.
+After a timeout, a connection is not used for new commands, because a silent peer cannot be
+distinguished from a dead one. Commands that are already running keep the connection, so that a slow
+query does not abort a concurrent upload.
 """
 
 from __future__ import annotations
@@ -38,52 +38,59 @@ from pawl.model.settings.access import SshConfig
 from pawl.model.text import line, plain
 
 PIECE = 1 << 20
-"""Bytes of a file that are read at once while it is sent, and of an answer while it comes."""
+"""The chunk size in bytes for uploading files and reading command output."""
 TURN_SECONDS = 0.05
-"""Between two tries to start a command where a host runs no more of them at once."""
+"""Seconds between attempts to open an SSH session on a host that is at its session limit."""
 ALONE = 40
-"""Such tries while nobody else's command is in the way: sshd counts one for a moment longer than it
-runs, so with `MaxSessions 1` it had refused every third of those that follow each other."""
+"""The maximum number of retries to open an SSH session while no other command is running.
+
+sshd keeps counting a session for a moment after it ends. With `MaxSessions 1`, it rejected every
+third consecutive command.
+"""
 CROWDED = 60.0
-"""Seconds for which no shell is kept on a host after it has refused a session (MaxSessions)."""
+"""Seconds for which pawl keeps no persistent shell on a host that hit sshd's MaxSessions limit."""
 ODD = "\\'\n!$x"
-"""What shells that are not like sh misread between quotes."""
+"""Characters that non-POSIX shells misinterpret inside quotes, used to test the login shell."""
 MOST = 256 << 20
-"""Bytes of one answer. The largest, connections of a busy node, has some tens of megabytes."""
+"""The output limit of one command. The largest, a busy node's connection list, is tens of MB."""
 COMPLAINTS = 1 << 16
-"""Letters of standard error that are kept: its beginning and its end."""
+"""The number of stderr characters to keep. Longer output is truncated in the middle."""
 
 
 Forwards = dict[tuple[str, int], int]
-"""Ports of this machine by the address and port to which they lead through a connection."""
+"""The local port of each SSH port forward, by remote address and port."""
 
 
 class Ran(msgspec.Struct, frozen=True, kw_only=True):
-    """A finished command. `code` is its exit status, -1 when a signal ended it."""
+    """The result of a remote command. `code` is its exit status, or -1 if a signal killed it."""
 
     code: int
     out: str
     err: str
 
     def __post_init__(self) -> None:
-        """Its complaints go into sentences for a person; `out` is data."""
+        """Truncate and sanitize stderr, which appears in messages. stdout is left unchanged."""
         err, half = self.err, COMPLAINTS // 2
         cut = err if len(err) <= COMPLAINTS else f"{err[:half]}\n...\n{err[-half:]}"
         force_setattr(self, "err", plain(cut))
 
     @property
     def said(self) -> str:
-        """What it complained of, as one line of a sentence."""
+        """The command's stderr as a single line, for use in error messages."""
         return line(self.err)
 
 
 class NotRoot(Unreachable):
-    """The host lets the SSH user in, but not become root."""
+    """The SSH user can log in to the host but cannot become root."""
 
 
 class Connections:
-    """Opens, keeps and replaces connections. Use `aclose` when done. An answer has at most `most`
-    bytes; `login` is the deadline of a login, in seconds."""
+    """A pool with one SSH connection per host, reopened as needed. Call `aclose` when done.
+
+    Args:
+        most: The maximum output of one command in bytes.
+        login: The SSH login timeout in seconds.
+    """
 
     def __init__(
         self,
@@ -99,24 +106,24 @@ class Connections:
         self._open: dict[str, asyncssh.SSHClientConnection] = {}
         self._idle: dict[str, KeptShell] = {}
         self._crowded: dict[str, float] = {}
-        """Until when no shell is kept on a host that has refused a session."""
+        """By host, the monotonic time until which no persistent shell is kept (see MaxSessions)."""
         self._jump: asyncssh.SSHClientConnection | None = None
         self._users: Counter[asyncssh.SSHClientConnection] = Counter()
         self._locks: dict[str, asyncio.Lock] = {}
         self._ports: WeakKeyDictionary[asyncssh.SSHClientConnection, Forwards] = WeakKeyDictionary()
 
     def _as_root(self, argv: Sequence[str]) -> str:
-        """Return the command for the login shell, with sudo if needed.
+        """Return the command line for the login shell, with sudo if needed.
 
-        `exec`: a signal that ends the command then ends the channel, where some shells would turn
-        it into an exit code.
+        The command uses `exec`, so that SSH reports a fatal signal as a signal. Some shells would
+        otherwise convert it to an exit code.
         """
         sudo = () if self._ssh.user == "root" else ("sudo", "-n", "--")
         return shlex.join(("exec", *sudo, *argv))
 
     @asynccontextmanager
     async def _use(self, name: str, timeout: float) -> AsyncIterator[asyncssh.SSHClientConnection]:
-        """Yield the host's connection within `timeout` seconds; may raise `Unreachable`."""
+        """Yield the host's connection, and raise `Unreachable` if the block exceeds `timeout`."""
         connection: asyncssh.SSHClientConnection | None = None
         try:
             async with asyncio.timeout(timeout):
@@ -126,28 +133,31 @@ class Connections:
         except TimeoutError:
             self._drop(name, connection)
             raise Unreachable(
-                f"host {name} did not answer over SSH within {timeout:g} s; "
-                "what it did meanwhile is unknown"
+                f"host {name} did not respond over SSH within {timeout:g} s; "
+                "the outcome of the command is unknown"
             ) from None
         except (asyncssh.Error, ConnectionError) as error:
             self._drop(name, connection)
-            why = f"the SSH connection to {name} broke ({cause(error)}); what it did is unknown"
-            raise Unreachable(why) from error
+            reason = (
+                f"the SSH connection to {name} was lost ({cause(error)}); the outcome of the "
+                "command is unknown"
+            )
+            raise Unreachable(reason) from error
 
     async def _reached(self, name: str) -> asyncssh.SSHClientConnection:
-        """Return the host's connection; raise `Unreachable` with the way to fix it."""
+        """Return the host's SSH connection, or raise `Unreachable` with troubleshooting advice."""
         try:
             return await self._connection(name)
         except asyncssh.PermissionDenied as error:
             raise Unreachable(
-                f"{name} refused {self._ssh.user} with {self._ssh.key or 'the keys at hand'}: "
-                f"{error}; name another user (ssh.user, --ssh-user), or add the public key to this "
-                "one's authorized_keys"
+                f"{name} refused {self._ssh.user} with {self._ssh.key or 'the available keys'}: "
+                f"{error}; specify another user (ssh.user, --ssh-user), or add the public key to "
+                "this user's authorized_keys"
             ) from error
         except (OSError, asyncssh.Error) as error:
-            late = f"it took no login within {self._login:g} s (`policy.timeouts.read`)"
-            why = cause(error, late)
-            raise Unreachable(f"host {name} cannot be reached over SSH: {why}") from error
+            timeout_message = f"login timed out after {self._login:g} s (`policy.timeouts.read`)"
+            reason = cause(error, timeout_message)
+            raise Unreachable(f"host {name} cannot be reached over SSH: {reason}") from error
 
     async def run(
         self,
@@ -157,45 +167,58 @@ class Connections:
         timeout: float,
         stdin: str | bytes | BinaryIO = "",
     ) -> Ran:
-        """Run a command by its argument list; `timeout` covers connecting too. A file that is open
-        for reading is sent piece by piece."""
+        """Run a command as root in a new SSH session, and return its exit status and output.
+
+        Args:
+            name: The host's name.
+            timeout: Seconds for the whole call, including the time to connect.
+            stdin: The command's input. An open file is streamed in chunks.
+
+        Raises:
+            Unreachable: The connection failed or the timeout expired.
+        """
         with logged("ssh", f"{name}: {describe_command(argv, stdin)}") as call:
-            ran = await self._run(name, argv, timeout, stdin)
-            call.exited(ran.code, ran.err)
-        return ran
+            result = await self._run(name, argv, timeout, stdin)
+            call.exited(result.code, result.err)
+        return result
 
     async def _run(
         self, name: str, argv: Sequence[str], timeout: float, stdin: str | bytes | BinaryIO
     ) -> Ran:
         async with self._use(name, timeout) as connection:
             process = await self._begun(name, connection, argv)
-            with contextlib.suppress(BrokenPipeError):  # it may end without reading all
+            # the command may exit before reading all input
+            with contextlib.suppress(BrokenPipeError):
                 if isinstance(stdin, str | bytes):
                     process.stdin.write(stdin.encode() if isinstance(stdin, str) else stdin)
                 else:
-                    while piece := await asyncio.to_thread(stdin.read, PIECE):
-                        process.stdin.write(piece)
+                    while chunk := await asyncio.to_thread(stdin.read, PIECE):
+                        process.stdin.write(chunk)
                         await process.stdin.drain()
                 process.stdin.write_eof()
             out, err = await _whole(name, process, self._most)
             if process.exit_status is None:
-                # Neither a status nor a signal: the channel was closed under the command.
+                # There is no exit status or signal, so the channel closed while the command was
+                # running.
                 self._drop(name, connection)
                 raise Unreachable(
-                    f"the SSH connection to {name} broke before the command had ended; what it "
-                    "did is unknown"
+                    f"the SSH connection to {name} was lost before the command finished; the "
+                    "outcome of the command is unknown"
                 )
             return Ran(code=process.exit_status, out=out, err=err)
 
     async def forward(self, address: str, port: int, timeout: float) -> int:
-        """Return a port of this machine's loopback that leads to an address and a port through the
-        host which has it, else through the jump host; 0 where there is neither."""
+        """Forward a local port to a remote address and port over SSH, and return the local port.
+
+        The tunnel goes through the host that has the address, or else through the jump host.
+        Returns 0 if there is neither.
+        """
         name = next((h.name for h in self.inventory.all() if h.address == address), "")
         if name:
             async with self._use(name, timeout) as connection:
                 return await self._forwarded(connection, address, port)
-        through = await self._through()
-        return await self._forwarded(through, address, port) if through else 0
+        jump = await self._through()
+        return await self._forwarded(jump, address, port) if jump else 0
 
     async def _forwarded(
         self, connection: asyncssh.SSHClientConnection, address: str, port: int
@@ -207,18 +230,18 @@ class Connections:
         return ports[address, port]
 
     async def own_address(self, name: str, timeout: float) -> str:
-        """Return the address of this machine from which the host is reached."""
+        """Return the local IP address of the SSH connection to a host."""
         async with self._use(name, timeout) as connection:
             return str((connection.get_extra_info("sockname") or ("",))[0])
 
     async def ask(self, name: str, argv: Sequence[str], *, timeout: float, stdin: str = "") -> Ran:
-        """Run a read-only command in the host's kept shell; return its status and output.
+        """Run a read-only command in the host's persistent shell, and return its result.
 
-        It may be run twice, and must leave no process behind. `sudo` does not log it. `Ran.code` is
-        above 128 after a signal.
+        The command may be run twice and must not leave background processes. `sudo` does not log
+        it. `Ran.code` is above 128 if a signal killed the command.
         """
-        ran, _, _ = await self.ask_timed(name, argv, timeout=timeout, stdin=stdin)
-        return ran
+        result, _, _ = await self.ask_timed(name, argv, timeout=timeout, stdin=stdin)
+        return result
 
     async def ask_timed(
         self,
@@ -230,12 +253,16 @@ class Connections:
         clock: Callable[[], float] = time.time,
         most: int = MOST,
     ) -> tuple[Ran, float, float]:
-        """As `ask`, with the local times before sending and at the first byte of the answer, which
-        has `most` bytes at most."""
+        """Run a read-only command like `ask`, and also return its timing.
+
+        Returns:
+            The result, the local time before the command was sent, and the local time at which its
+                first output arrived. The output is limited to `most` bytes.
+        """
         with logged("ssh", f"{name}: {describe_command(argv, stdin, READ)}", READ) as call:
-            answer = await self._ask(name, argv, timeout, stdin, clock, min(most, self._most))
-            call.exited(answer[0].code, answer[0].err)
-        return answer
+            response = await self._ask(name, argv, timeout, stdin, clock, min(most, self._most))
+            call.exited(response[0].code, response[0].err)
+        return response
 
     async def _ask(
         self,
@@ -248,22 +275,23 @@ class Connections:
     ) -> tuple[Ran, float, float]:
         async with self._use(name, timeout) as connection:
             if idle := self._idle.pop(name, None):
-                with contextlib.suppress(Ended):  # somebody may have ended it while it waited
-                    told = await _answered(name, idle, argv, stdin, most, clock)
+                with contextlib.suppress(Ended):  # the idle shell may have been killed
+                    response = await _answered(name, idle, argv, stdin, most, clock)
                     self._keep(name, connection, idle)
-                    return told
+                    return response
             shell = KeptShell(await self._begun(name, connection, ["/bin/sh"]))
             try:
-                told = await _answered(name, shell, argv, stdin, most, clock)
+                response = await _answered(name, shell, argv, stdin, most, clock)
             except Ended as ended:
                 self._drop(name, connection)
-                why = line(_text(ended.args[0])[-300:]) or "its SSH connection broke"
-                raise Unreachable(f"{name} did not finish its answer: {why}") from None
+                reason = line(_text(ended.args[0])[-300:]) or "the SSH connection was lost"
+                raise Unreachable(f"{name} returned incomplete output: {reason}") from None
             self._keep(name, connection, shell)
-            return told
+            return response
 
     def _keep(self, name: str, connection: asyncssh.SSHClientConnection, shell: KeptShell) -> None:
-        """Keep a shell for the next question, or close it where it would be in the way."""
+        """Keep a shell for the next query, or close it if it is redundant or sessions are
+        scarce."""
         crowded = time.monotonic() < self._crowded.get(name, 0.0)
         if crowded or name in self._idle or self._open.get(name) is not connection:
             shell.close()
@@ -274,7 +302,7 @@ class Connections:
     async def process(
         self, name: str, argv: Sequence[str], *, timeout: float
     ) -> AsyncIterator[asyncssh.SSHClientProcess[bytes]]:
-        """Yield a running command, for callers that talk to it or read a long answer."""
+        """Yield a running remote process, for interactive use or for streaming long output."""
         with logged("ssh", f"{name}: {describe_command(argv, level=READ)}", READ) as call:
             async with self._use(name, timeout) as connection:
                 process = await self._begun(name, connection, argv)
@@ -285,22 +313,21 @@ class Connections:
     async def _begun(
         self, name: str, connection: asyncssh.SSHClientConnection, argv: Sequence[str]
     ) -> asyncssh.SSHClientProcess[bytes]:
-        """Start a command, as soon as the host lets one more run on this connection: sshd has a
-        limit (MaxSessions), and refuses who comes beyond it."""
-        alone = 0
+        """Start a remote command, retrying while sshd's MaxSessions limit rejects new sessions."""
+        retries = 0
         while True:
             try:
                 return await connection.create_process(self._as_root(argv), encoding=None)
             except asyncio.CancelledError:
-                self._drop(name, connection)  # nobody could close the session that is being opened
+                self._drop(name, connection)  # the half-open session could not be closed otherwise
                 raise
             except asyncssh.ChannelOpenError:
                 if idle := self._idle.pop(name, None):
                     idle.close()
                 if not connection.is_closed():
                     self._crowded[name] = time.monotonic() + CROWDED
-                alone = alone + 1 if self._users[connection] <= 1 else 0
-                if connection.is_closed() or alone > ALONE:
+                retries = retries + 1 if self._users[connection] <= 1 else 0
+                if connection.is_closed() or retries > ALONE:
                     raise
             await asyncio.sleep(TURN_SECONDS)
 
@@ -324,7 +351,7 @@ class Connections:
             return connection
 
     async def _through(self) -> asyncssh.SSHClientConnection | None:
-        """Return the kept connection to the jump host; None if there is none."""
+        """Return the persistent connection to the jump host, or None if none is configured."""
         if not self._ssh.jump:
             return None
         async with self._locks.setdefault("", asyncio.Lock()):
@@ -333,38 +360,40 @@ class Connections:
             return self._jump
 
     async def _ask_shell(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
-        """Raise `Unreachable` where the login shell changes a command or adds to its answer: a file
-        that is read there would be another one. csh and fish quote otherwise than sh, and bash
-        reads .bashrc for each command."""
+        """Raise `Unreachable` if the login shell alters commands or adds text to their output.
+
+        Either would corrupt the files that pawl reads from the host. csh and fish have different
+        quoting rules from sh, and bash reads .bashrc for each command.
+        """
         argv = ["exec", "/bin/sh", "-c", 'printf %s "$1"', "sh", ODD]
-        asked = await connection.create_process(shlex.join(argv), encoding=None)
-        out, err = await _whole(name, asked, PIECE)
+        process = await connection.create_process(shlex.join(argv), encoding=None)
+        out, err = await _whole(name, process, PIECE)
         if out == ODD:
             return
-        why = line(err or out)
-        remedy = "give the user another one (`chsh -s /bin/bash`)"
+        reason = line(err or out)
+        remedy = "change the user's login shell (`chsh -s /bin/bash`)"
         if out.endswith(ODD):
-            why = f"it prints {line(out.removesuffix(ODD))!r} before each"
-            remedy = "have its files, such as .bashrc, print only where there is a terminal"
+            reason = f"it prints {line(out.removesuffix(ODD))!r} before each command"
+            remedy = "change its startup files, such as .bashrc, to print only on a terminal"
         raise Unreachable(
-            f"the login shell of {self._ssh.user} on {name} does not run commands as they are "
-            f"given: {why[:300] or f'exit code {asked.exit_status}'}; {remedy}"
+            f"the login shell of {self._ssh.user} on {name} alters commands or their "
+            f"output: {reason[:300] or f'exit code {process.exit_status}'}; {remedy}"
         )
 
     async def _ask_sudo(self, name: str, connection: asyncssh.SSHClientConnection) -> None:
-        """Raise `NotRoot` with sudo's own words if the user cannot become root."""
+        """Raise `NotRoot` with sudo's error message if the SSH user cannot become root."""
         user = self._ssh.user
         if user == "root":
             return
-        asked = await self._begun(name, connection, ["/bin/sh", "-c", ":"])
-        _, err = await _whole(name, asked, PIECE)
-        if asked.exit_status == 0:
+        process = await self._begun(name, connection, ["/bin/sh", "-c", ":"])
+        _, err = await _whole(name, process, PIECE)
+        if process.exit_status == 0:
             return
-        said = " ".join(err.split()) or f"exit code {asked.exit_status}"
+        stderr = " ".join(err.split()) or f"exit code {process.exit_status}"
         raise NotRoot(
-            f"{user} {NOT_ROOT} on {name}: {said[:300]}; pawl needs sudo there for any "
-            f"command, without a password or a terminal: `{user} ALL=(root) NOPASSWD: ALL` and "
-            f"`Defaults:{user} !requiretty` in /etc/sudoers.d/pawl"
+            f"{user} {NOT_ROOT} on {name}: {stderr[:300]}; pawl needs sudo for all commands, "
+            f"without a password or a terminal; add `{user} ALL=(root) NOPASSWD: ALL` and "
+            f"`Defaults:{user} !requiretty` to /etc/sudoers.d/pawl"
         )
 
     @contextmanager
@@ -380,8 +409,10 @@ class Connections:
                     connection.abort()
 
     def _drop(self, name: str, connection: asyncssh.SSHClientConnection | None) -> None:
-        """Nobody takes it any more; the last who uses it ends it. Another one that was opened in
-        its place stays."""
+        """Remove a connection from the pool, and close it once no command is using it.
+
+        A newer connection to the same host is not affected.
+        """
         if connection is None:
             return
         if self._open.get(name) is connection:
@@ -391,16 +422,16 @@ class Connections:
             connection.abort()
 
     async def closed(self, names: Sequence[str], timeout: float) -> tuple[str, ...]:
-        """Why pawl cannot become root on these hosts: a sentence for each where it cannot."""
+        """Return an error message for each host on which pawl cannot run commands as root."""
 
-        async def why(name: str) -> str:
+        async def reason(name: str) -> str:
             try:
                 async with self._use(name, timeout):
                     return ""
             except Unreachable as error:
                 return str(error)
 
-        return tuple(filter(None, await asyncio.gather(*map(why, names))))
+        return tuple(filter(None, await asyncio.gather(*map(reason, names))))
 
     async def aclose(self) -> None:
         for connection in self._open.values():
@@ -422,7 +453,7 @@ async def _answered(
     most: int,
     clock: Callable[[], float],
 ) -> tuple[Ran, float, float]:
-    """Run a command in a shell; return what `ask_timed` does. The shell is closed if that fails."""
+    """Run a command in a persistent shell, with the result of `ask_timed`; close it on failure."""
     times = [clock()]
     try:
         code, out, err = await shell.run(argv, stdin, most, lambda: times.append(clock()))
@@ -435,25 +466,24 @@ async def _answered(
 
 
 def _too_long(name: str, most: int) -> Unreachable:
-    return Unreachable(f"{name} does not stop talking: over {most >> 20} MB came")
+    return Unreachable(f"the command output from {name} exceeded the limit of {most >> 20} MB")
 
 
 async def _whole(
     name: str, process: asyncssh.SSHClientProcess[bytes], most: int
 ) -> tuple[str, str]:
-    """Read standard output and error of a command until it ends or the connection breaks.
+    """Read a remote command's stdout and stderr until it exits or the connection is lost.
 
-    Raises Unreachable beyond `most` bytes, because a host that never stops would fill this
-    machine's memory.
+    Raises Unreachable if either exceeds `most` bytes, so that a host cannot exhaust local memory.
     """
 
     async def read(stream: asyncssh.SSHReader[bytes]) -> str:
-        """Decode all pieces together, because a letter may span two of them."""
+        """Read a stream and decode it once at the end, because a character can span two chunks."""
         kept, size = list[bytes](), 0
         with contextlib.suppress(asyncssh.DisconnectError):
-            while piece := await stream.read(PIECE):
-                kept.append(piece)
-                size += len(piece)
+            while chunk := await stream.read(PIECE):
+                kept.append(chunk)
+                size += len(chunk)
                 if size > most:
                     process.close()
                     raise _too_long(name, most)

@@ -77,12 +77,12 @@ class EtcdSettingsReader:
 
     async def _run(self, host: str, *arguments: str) -> list[_Record]:
         argv = ["/bin/sh", "-s", "--", *arguments]
-        ran = await self._connections.ask(host, argv, timeout=self._timeout, stdin=SCRIPT)
-        *lines, last = ran.out.rstrip().split("\n")
+        result = await self._connections.ask(host, argv, timeout=self._timeout, stdin=SCRIPT)
+        *lines, last = result.out.rstrip().split("\n")
         if last != "end":
             raise Unreachable(
-                f"Reading etcd's settings on {host} failed with exit code {ran.code}: "
-                f"{ran.said[-300:]}"
+                f"Reading etcd's settings on {host} failed with exit code {result.code}: "
+                f"{result.said[-300:]}"
             )
         rows = [fields for each in lines if len(fields := each.split("\t")) == 3]
         with answer_of(host):

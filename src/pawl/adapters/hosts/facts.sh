@@ -1,12 +1,12 @@
-# Prints the state of a host as "key<TAB>value..." lines. It uses builtins where possible, because a wait
-# runs it many times and each fork costs 1 ms. Needs only a POSIX shell, coreutils, sed, find and systemctl.
+# Prints the state of a host as "key<TAB>value..." lines. It uses builtins where possible, because pawl polls
+# it frequently and each fork costs 1 ms. Needs only a POSIX shell, coreutils, sed, find and systemctl.
 # Certificates and other startup inputs are read by startup/read.sh.
-# usage: sh -s -- ROOT EPOCH_FILE DISKS FULL ETCD_MEMBER TASKS IMAGES COMPONENT UNIT FLAGS_FILE PROGRAM [COMPONENT ...]
-# A component without a UNIT is a static pod, and FLAGS_FILE its manifest. PROGRAM is the plain file that
-# the unit starts, "" where it starts what a link or a package has put there.
+# usage: sh -s -- ROOT EPOCH_FILE DISKS FULL ETCD_MEMBER TASKS IMAGES COMPONENT UNIT FLAGS_FILE BINARY [COMPONENT ...]
+# A component without a UNIT is a static pod, and FLAGS_FILE is its manifest. BINARY is the regular file that
+# the unit starts, or "" if the unit starts a link or a binary from a package.
 # ETCD_MEMBER: etcd's member directory. DISKS: paths separated by colons, "" for none.
-# FULL: yes, or no to omit facts that never change. TASKS and IMAGES: what "tasks" and "in-use" told, where the containers and the
-# images of then are known.
+# FULL: yes, or no to omit facts that never change.
+# TASKS and IMAGES: the "tasks" and "in-use" values of the previous poll, so that unchanged containers and images are omitted.
 LC_ALL=C
 export LC_ALL
 say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
@@ -40,7 +40,7 @@ elif [ -d /sys/fs/cgroup/memory ]; then
 	say cgroup 1
 fi
 first_line epoch "$epoch" 0
-for record in "$epoch.stopped"/*/record; do # by guard.sh; after a boot all units start by themselves
+for record in "$epoch.stopped"/*/record; do # written by guard.sh; units start automatically after a reboot
 	[ -r "$record" ] || continue
 	{ read -r _ && read -r since; } <"$record" || continue
 	[ "$since" = "$boot" ] || [ -e "${record%/record}/pod.yaml" ] || continue
@@ -65,14 +65,14 @@ while [ $# -ge 4 ]; do
 	else
 		pods="$pods $component"
 		[ ! -e "$flags" ] || say placed "$component" "$(stat -c %Z -- "$flags")"
-		next=$epoch.stopped/$component/pod.yaml # what a start takes, by guard.sh
+		next=$epoch.stopped/$component/pod.yaml # the manifest for the next start, saved by guard.sh
 		[ ! -e "$next" ] || [ "$flags" -nt "$next" ] || flags=$next
 		[ -e "$flags" ] || flags=/etc/kubernetes/pawl-restore/$component.yaml # stopped by an etcd restore
 	fi
 	case $component$flags in
 	kubelet*/kubeadm-flags.env) # workers have no static pods, but their kubelet is from a package too
 		package=$(dpkg-query -W -f '${db:Status-Status} ${Version}' kubelet 2>/dev/null || rpm -q --qf ' %{VERSION}' kubelet 2>/dev/null)
-		# Not one whose installation was cut off: it is done again. rpm then has two.
+		# Ignore an interrupted installation, so that it is repeated. In that case rpm lists two versions.
 		case $package in half-* | unpacked* | config-files* | not-installed* | *' '*' '*) package='' ;; esac
 		say kubelet-package "${package#* }"
 		;;
@@ -86,7 +86,7 @@ while [ $# -ge 4 ]; do
 		version=${version##*/}
 		case $version in current | *[!0-9A-Za-z.+-]*) continue ;; esac
 		say staged "$component" "$version"
-		# What pawl's guard has compared there, for as long as no file has changed since.
+		# The checksums that guard.sh verified. They remain valid until a file changes.
 		[ -r "$root/$component/$version/.sums" ] || continue
 		directories="$directories $root/$component/$version"
 		while IFS= read -r line; do
@@ -105,16 +105,16 @@ done
 	\( -type l -name current -printf 'current\t%h\t%l\n' \) -o \
 	\( -type f -printf 'stamp\t%p\t%s.%C@\n' \)
 if [ -n "$pods" ]; then
-	# containerd has a directory for each container that runs. While none has come or gone, crictl would tell the same;
-	# what became of the last one it knows some moments later. CRI-O is asked each time, also where containerd was before.
+	# containerd keeps a directory for each running container, so crictl is skipped while that set is unchanged and
+	# containerd has had time to update its status. CRI-O is always queried, even if the host used containerd before.
 	tasks=''
 	[ -S /run/crio/crio.sock ] || tasks=$(stat -c %.Y /run/containerd/io.containerd.runtime.v2.task/k8s.io 2>/dev/null)
 	if [ -z "${cri_client-}" ]; then
 		tasks=''
 	elif [ -z "$tasks" ] || [ "$tasks" != "$known" ]; then
-		# The kubelet alone writes these labels, and only it runs pods of kube-system for everybody.
+		# Only the kubelet sets these labels, so they reliably identify the pods in kube-system.
 		set -- ps -a -o json --label io.kubernetes.pod.namespace=kube-system
-		containers=$(crictl "$@" 2>/dev/null) || containers=$(crictl "$@") || exit 0 # it has said why, and nothing is known
+		containers=$(crictl "$@" 2>/dev/null) || containers=$(crictl "$@") || exit 0 # crictl printed the error; the output stays incomplete
 		say containers "$(printf '%s' "$containers" | base64 | tr -d '\n')"
 		in_use=$(printf '%s' "$containers" | grep -o '"imageRef": *"[^"]*"' | sort -u | cksum)
 		say in-use "$in_use"
@@ -130,14 +130,14 @@ fi
 }
 # shellcheck disable=SC2086
 shown=$(TZ=UTC systemctl show -p Id -p LoadState -p ActiveState -p NRestarts -p StateChangeTimestamp -p ActiveEnterTimestamp -p MainPID -- $units 2>/dev/null) || {
-	if command -v systemctl >/dev/null; then echo "its systemd does not answer"; else echo "systemctl is not installed"; fi >&2
+	if command -v systemctl >/dev/null; then echo "systemd is not responding"; else echo "systemctl is not installed"; fi >&2
 	exit 0
 }
-# Where a unit is down it matters whether the whole host is: then that says nothing of the unit.
+# A stopped unit is not a component failure if the whole host is shutting down.
 case $shown in
 *ActiveState=inactive* | *ActiveState=deactivating* | *ActiveState=failed*)
 	[ "$(systemctl is-system-running 2>/dev/null)" != stopping ] || {
-		echo "it is going down" >&2
+		echo "the host is shutting down" >&2
 		exit 0
 	}
 	;;
@@ -159,7 +159,7 @@ printf '%s\n' "$shown" |
 			ActiveState=*) active=${line#*=} ;;
 			NRestarts=*) restarts=${line#*=} ;;
 			StateChangeTimestamp=*) since=${line#*=} ;;
-			ActiveEnterTimestamp=*) since=${since:-${line#*=}} ;; # RHEL 7 has no other
+			ActiveEnterTimestamp=*) since=${since:-${line#*=}} ;; # RHEL 7 has no StateChangeTimestamp
 			MainPID=*) pid=${line#*=} ;;
 			esac
 		done

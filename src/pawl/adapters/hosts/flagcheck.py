@@ -1,17 +1,17 @@
-"""Asking a binary whether it accepts flags, without ever starting it.
+"""Check whether a Kubernetes or etcd binary accepts a set of flags, without starting the server.
 
-Parsing alone (`--version`) finds unknown flags, but not an unknown feature gate of a kubelet or an
-emulated version out of range: these are found by validation, which runs just before the start. So
-each binary gets the flags in use and one more whose value its validation always refuses; all
-validation errors are reported together, and the one that pawl provoked is taken out of the answer.
+Parsing alone (`--version`) detects unknown flags, but not an unknown kubelet feature gate or an
+out-of-range emulated version. Only the validation that runs just before startup detects those. pawl
+therefore runs the binary with the flags in use, plus one flag that always fails validation. The
+binary reports all validation errors together, and pawl removes the error that it caused.
 
-Seen with kube-apiserver, kube-controller-manager, kube-scheduler, kubelet and kube-proxy 1.36.0
-and 1.37.0, etcd 3.5.33 and 3.6.14: no socket is opened, no directory made, exit within 0.2 s.
-kube-proxy and etcd stop at their first error. A time limit stands around all of it.
+Tested with kube-apiserver, kube-controller-manager, kube-scheduler, kubelet and kube-proxy 1.36.0
+and 1.37.0, and with etcd 3.5.33 and 3.6.14: each exits within 0.2 s without opening a socket or
+creating a directory. kube-proxy and etcd stop at their first error. Every probe has a timeout.
 
-The scheduler reads its configuration file only after validation. `SCHEDULER_CONFIG` asks it by
-another way: no port (`--secure-port=0`), and a kubeconfig that is not there, which is what it stops
-at when all before was in order.
+The scheduler reads its configuration file only after validation, so `SCHEDULER_CONFIG` uses a
+different method. It disables the port (`--secure-port=0`) and uses a nonexistent kubeconfig, which
+is the error that the scheduler exits with if everything else is valid.
 """
 
 from __future__ import annotations
@@ -38,7 +38,12 @@ _OF_THE_PLACE = re.compile(
 
 
 class Probe(msgspec.Struct, frozen=True, kw_only=True):
-    """`poison`: the flag that can never pass. `echo`: what the binary says of it."""
+    """Extra flags that make a binary exit during validation instead of starting.
+
+    Attributes:
+        poison: The flags that prevent startup.
+        echo: Matches the error message that these flags cause.
+    """
 
     poison: tuple[str, ...]
     echo: re.Pattern[str]
@@ -69,8 +74,11 @@ _PARSE_ONLY = Probe(poison=("--version",), echo=re.compile(r"(?!)"))
 
 
 def probe_of(component: str, flags: Sequence[str]) -> Probe:
-    """How to ask this component. With --config-file etcd ignores all other flags, so the poison
-    would not work: there only parsing is asked."""
+    """Return the probe that validates a component's flags without starting the component.
+
+    With --config-file, etcd ignores all other flags, including the one that would prevent startup.
+    In that case the probe checks only that the flags can be parsed.
+    """
     if component == "etcd" and any(f.lstrip("-").startswith("config-file") for f in flags):
         return _PARSE_ONLY
     return PROBES.get(component, _SECURE)
@@ -79,16 +87,16 @@ def probe_of(component: str, flags: Sequence[str]) -> Probe:
 def complaints(
     component: str, flags: Sequence[str], code: int, output: str, probe: Probe | None = None
 ) -> tuple[str, ...]:
-    """Return the binary's own objections in `output`, one sentence each; () if it accepts all."""
+    """Return the flag validation errors in a binary's output, or () if it accepts all flags."""
     probe = probe or probe_of(component, flags)
-    said = [_clean(line, probe) for line in output.splitlines()]
-    found = tuple(dict.fromkeys(s for s in said if s))
+    messages = [_clean(line, probe) for line in output.splitlines()]
+    found = tuple(dict.fromkeys(s for s in messages if s))
     if found:
         return found
     if probe.echo.search(output.replace('\\"', '"')) or code == 0:
         return ()
-    tail = output.strip().splitlines()[-1:] or ["it said nothing"]
-    return (f"{component} ended with code {code} when its flags were checked: {tail[0]}",)
+    tail = output.strip().splitlines()[-1:] or ["no output"]
+    return (f"{component} exited with code {code} when its flags were checked: {tail[0]}",)
 
 
 def _clean(line: str, probe: Probe) -> str:
@@ -97,7 +105,7 @@ def _clean(line: str, probe: Probe) -> str:
         return ""
     message = probe.echo.sub("\0", message)
     if "\0" in message:
-        # What is left around the provoked error is the frame of an aggregated message.
+        # Remove the expected error, and the separators and wrapper text of the aggregated message.
         message = re.sub(r"(, )?\0(, )?", lambda m: ", " if m[1] and m[2] else "", message)
         message = re.sub(r"^failed to validate kubelet configuration, error: ", "", message)
         message = re.sub(r"(?<![\], ])[\], ]*path: &TypeMeta.*$", "", message)
@@ -106,10 +114,10 @@ def _clean(line: str, probe: Probe) -> str:
 
 
 def _message(line: str) -> str:
-    """Return the error text of a line of klog, zap, pflag or Go's flag package; "" for others."""
+    """Extract the error from a klog, zap, pflag or Go flag log line; "" for other lines."""
     if line.startswith("Error: "):
         return line.removeprefix("Error: ").strip()
-    if line.startswith("panic: "):  # the kubelet's, for gates in its configuration file
+    if line.startswith("panic: "):  # the kubelet panics on bad feature gates in its config file
         return re.sub(r"^failed to merge .*?, error: ", "", line.removeprefix("panic: ").strip())
     if m := _KLOG.match(line) or _ZAP.match(line):
         return m[1].replace('\\"', '"')
@@ -119,8 +127,10 @@ def _message(line: str) -> str:
 
 
 def wherever_asked(complaint: str) -> str:
-    """Return the complaint without what concerns the place where the binary was asked: its cgroups,
-    and files that are not there; "" if nothing is left."""
+    """Remove errors about cgroups and inaccessible files from a flag validation message.
+
+    These errors depend on the machine that ran the check. Returns "" if nothing else remains.
+    """
     parts = _OF_THE_PLACE.sub("", complaint)
     rest = re.sub(r"(?<!\s)\s*,[\s,]*", ", ", parts).strip(" ,[]")
     return rest if re.search(r"\w", rest) else ""

@@ -1,7 +1,7 @@
-"""Requests to etcd and API servers that go through the SSH connections of their hosts.
+"""Tunnel HTTP requests to etcd and API servers through the SSH connections to their hosts.
 
-Kubernetes' own list of ports opens etcd's to the control planes alone, and most firewalls keep to
-it. TLS goes from end to end: whoever answers proves itself by the same name as ever.
+The Kubernetes ports reference opens etcd's ports only to control plane nodes, and most firewalls
+follow it. TLS remains end to end, and the server's certificate is verified against its usual name.
 """
 
 from __future__ import annotations
@@ -17,18 +17,19 @@ from pawl.adapters.ways import kept_alive
 
 
 class Forwarded(httpx2.AsyncBaseTransport):
-    """A transport for `httpx2.AsyncClient`. `context` verifies who answers."""
+    """An `httpx2.AsyncClient` transport that tunnels over SSH. `context` verifies the server."""
 
     def __init__(
         self, connections: Connections, context: ssl.SSLContext, *, http2: bool = False
     ) -> None:
         self._connections = connections
         self._direct = kept_alive(context, http2=http2)
-        # It warns of each answer that is not read to its end: more of it comes by SSH meanwhile.
+        # asyncio logs a warning whenever more data arrives over SSH for a response that was closed
+        # early.
         logging.getLogger("asyncio").setLevel(logging.ERROR)
 
     async def handle_async_request(self, request: httpx2.Request) -> httpx2.Response:
-        """Send a request to a port of this machine that leads to the host. Raises `Unreachable`."""
+        """Send a request through a local port that is forwarded over SSH. Raises `Unreachable`."""
         url = request.url
         port = await self._connections.forward(url.host, url.port or 443, 2 * CONNECT_SECONDS)
         if port:

@@ -1,22 +1,24 @@
 #!/bin/sh
-# pawl's guard: every change on this host goes through here, under one lock, with the operator's
-# epoch compared to the highest one ever accepted. An operator that was paused, or has a twin,
-# holds a lower epoch and can do nothing more. Nothing here is built from data: each verb takes
-# plain arguments. Exit codes: 0 done, 64 usage, 69 nobody answers at a socket, 74 the effect
-# failed, 75 try again, 76 the order came outside its window, 77 fenced (the higher epoch is on
-# stdout), 78 a needed tool is missing.
+# The pawl guard script. Every change on this host runs through it, under one lock. It compares the
+# caller's fencing epoch with the highest epoch that this host has accepted, so that a paused or
+# duplicate pawl process with a lower epoch cannot make changes. No code is generated from data: each
+# verb takes plain arguments.
+#
+# Exit codes: 0 success, 64 usage error, 69 nothing is listening on the socket, 74 the change failed,
+# 75 retry later, 76 the command arrived outside its window, 77 fenced (the higher epoch is on
+# stdout), 78 a required tool is missing.
 #
 # usage: guard EPOCH_FILE EPOCH SECONDS WINDOW VERB [ARG...]
-# EPOCH_FILE: one for each cluster that works on this host; the lock beside it is for all of them.
-# SECONDS: how long to wait for the lock. Less than who called waits for the answer: what nobody
-# waits for any more must not happen later.
-# WINDOW: FROM-TO, when the order may be carried out, in hundredths of a second since this host's
-# boot; "" for whenever it comes. FROM is what this host told before the others were looked at.
+# EPOCH_FILE: one file per cluster that uses this host. All clusters share the lock next to it.
+# SECONDS: how long to wait for the lock. It is shorter than the caller's timeout, so that a change
+# is never applied after the caller has given up.
+# WINDOW: FROM-TO, the period in which the command may run, in hundredths of a second since boot, or
+# "" for no limit. FROM is this host's uptime from just before pawl checked the other hosts.
 set -eu
 umask 022
 LC_ALL=C
 export LC_ALL
-PATH=$PATH:/usr/local/bin:/opt/bin # where they are without packages, and `sudo` does not look everywhere
+PATH=$PATH:/usr/local/bin:/opt/bin # binaries that are not from packages; `sudo` may not search these
 unset http_proxy https_proxy HTTP_PROXY HTTPS_PROXY # kubeadm only connects to the cluster's own API
 epoch_file=$1 epoch=$2 seconds=$3 window=$4 verb=$5
 shift 5
@@ -25,10 +27,10 @@ read -r boot </proc/sys/kernel/random/boot_id
 
 fail() { code=$1; shift; echo "$*" >&2; exit "$code"; }
 flush() { sync -- "$@" 2>/dev/null || sync; }
-# As hashing.py has it, whose reason holds here too.
+# Prefer openssl because it is faster; see hashing.py.
 digest() { { openssl dgst -sha256 -r 2>/dev/null || sha256sum; } <"$1" | cut -d' ' -f1; }
 
-# install_file DESTINATION TEMPORARY: rename in, keeping owner and mode of what was there.
+# install_file DESTINATION TEMPORARY: replace a file atomically, keeping its owner and mode.
 install_file() {
 	if [ -e "$1" ]; then
 		chown --reference="$1" "$2"
@@ -41,16 +43,16 @@ install_file() {
 	flush "$(dirname -- "$1")"
 }
 
-# order VERB UNIT: a systemd that is going down refuses, or does not answer; that says nothing of the
-# unit, and whoever asks again after the reboot gets an answer.
+# order VERB UNIT: run systemctl. During a shutdown, systemd rejects or ignores requests. That is not a
+# failure of the unit, so the caller should retry after the reboot.
 order() {
 	said=$(systemctl "$1" --no-block -- "$2" 2>&1) && return
 	case $(systemctl is-system-running 2>/dev/null) in
-	stopping | offline | unknown | '') fail 75 "the host is going down, or its systemd does not answer" ;;
+	stopping | offline | unknown | '') fail 75 "the host is shutting down, or systemd is not responding" ;;
 	esac
 	case $said in
 	*'timed out'* | *'did not receive a reply'* | *'Did not receive a reply'* | *'onnection reset'*)
-		fail 75 "its systemd does not answer: $said" ;;
+		fail 75 "systemd is not responding: $said" ;;
 	esac
 	fail 74 "systemctl $1 failed: $said"
 }
@@ -60,10 +62,9 @@ reject_link() {
 	[ ! -L "$1" ] || fail 74 "$1 is a symbolic link, which is not allowed for staged files: remove the link"
 }
 
-# verify DIRECTORY: compare its files with the SHA-256 list on stdin. What was compared is put on
-# record in it with the size and time of change of each file, which nobody can set back: a reading of
-# this host need not hash a file again until it has changed (facts.sh). A full disk has no room for that, and must not
-# keep an old program from being started again.
+# verify DIRECTORY: verify its files against the SHA-256 list on stdin. The checksums are saved in .sums with
+# the size and ctime of each file. A ctime cannot be forged, so facts.sh does not need to hash a file again
+# until it changes. Failure to save them is ignored, because a full disk must not prevent a rollback.
 verify() {
 	[ -d "$1" ] || fail 74 "$1 does not exist"
 	reject_link "$1"
@@ -72,13 +73,13 @@ verify() {
 	stamps=$(find "$1" -maxdepth 1 -type f -printf '%f\t%s.%C@\n')
 	printf '%s\n' "$wanted" | while read -r sum name; do
 		reject_link "$1/$name"
-		[ -n "$name" ] && [ "$(digest "$1/$name")" = "$sum" ] || fail 74 "${name:-what lies} in $1 is not what was approved"
+		[ -n "$name" ] && [ "$(digest "$1/$name")" = "$sum" ] || fail 74 "${name:-the content} in $1 does not match the approved checksum"
 	done || exit 74
 	{ printf '%s\n' "$wanted" "$stamps" >"$1/.sums.new" && mv -f -- "$1/.sums.new" "$1/.sums"; } 2>/dev/null ||
 		rm -f -- "$1/.sums.new"
 }
 
-# point DIRECTORY VERSION: make DIRECTORY/current name VERSION, by one rename.
+# point DIRECTORY VERSION: atomically point the link DIRECTORY/current to VERSION.
 point() {
 	[ "$(readlink -- "$1/current" || true)" != "$2" ] || return 0
 	ln -sfn -- "$2" "$1/.current.pawl"
@@ -86,7 +87,7 @@ point() {
 	flush "$1"
 }
 
-# lay FILE DESTINATION: copy a program beside where it is to be, and rename it in.
+# lay FILE DESTINATION: install a binary atomically, by copying it next to DESTINATION and renaming it.
 lay() {
 	new=${2%/*}/.${2##*/}.pawl
 	cp -- "$1" "$new"
@@ -96,8 +97,8 @@ lay() {
 	flush "${2%/*}"
 }
 
-# put DIRECTORY/VERSION PLACE PROGRAM: SHA-256 list on stdin; give PROGRAM, and whatever else of that version has
-# a file of its name in PLACE, the bytes of that version. Nothing where they have them.
+# put DIRECTORY/VERSION PLACE BINARY: install BINARY in the directory PLACE, and update the other binaries of that
+# version that already exist there. Does nothing if they match the SHA-256 list on stdin.
 put() {
 	wanted=$(cat)
 	[ ! -e "$2/$3" ] ||
@@ -105,31 +106,31 @@ put() {
 			[ ! -e "$2/$name" ] || [ "$(digest "$2/$name")" = "$sum" ] || exit 1
 		done || return 0
 	printf '%s\n' "$wanted" | verify "$1"
-	lay "$1/$3" "$2/$3" # first, since its version tells what is to be kept
+	lay "$1/$3" "$2/$3" # first, because its version determines which files are backed up
 	for file in "$1"/*; do
 		[ ! -e "$2/${file##*/}" ] || lay "$file" "$2/${file##*/}"
 	done
 }
 
-# patiently LOG BUSY COMMAND...: install packages. What it says goes to LOG, so that it ends well even when who called is
-# gone. Others (unattended-upgrades, dnf-automatic) may install for minutes: LOG then holds BUSY, and it is tried again.
-# Who called waits as long for the guard's own lock, and for the packages themselves.
+# patiently LOG BUSY COMMAND...: run a package installation. Output goes to LOG, so that it survives a lost connection.
+# Other tools (unattended-upgrades, dnf-automatic) can hold the package lock for minutes, so retry while LOG matches BUSY.
+# Retries use only part of the caller's timeout, which must also cover the guard's lock and the installation.
 patiently() {
 	log=$1 busy=$2 left=$((seconds / 2))
 	shift 2
 	until (umask 077 && "$@" >"$log" 2>&1 </dev/null); do
-		grep -q "$busy" "$log" || fail 74 "$1 could not install them; $log there says: $(tail -n 5 -- "$log" | tr '\n' ' ')"
-		[ "$left" -gt 0 ] || fail 75 "another package manager is at work there"
+		grep -q "$busy" "$log" || fail 74 "$1 could not install the packages. The end of $log: $(tail -n 5 -- "$log" | tr '\n' ' ')"
+		[ "$left" -gt 0 ] || fail 75 "another package manager is running on the host"
 		left=$((left - 1))
 		sleep 1
 	done
 }
 
-# by_rpm PACKAGE...: install these, whatever is there. What `versionlock` of yum, dnf or dnf5 names stays locked, at the
-# new release: `kubelet-0:1.36.0-1.*`, yum's `0:kubelet-1.36.0-1.*`, or `value = "1.36.0-1"` below its name.
+# by_rpm PACKAGE...: install RPM packages, replacing any version. Existing `versionlock` entries of yum, dnf or dnf5 move to
+# the new release. Their formats are `kubelet-0:1.36.0-1.*`, `0:kubelet-1.36.0-1.*` (yum) and `value = "1.36.0-1"` (dnf5).
 by_rpm() {
-	command -v rpm >/dev/null || fail 78 "rpm is not installed there"
-	# It waits for another's lock itself, and without end, only where it has a terminal.
+	command -v rpm >/dev/null || fail 78 "rpm is not installed on the host"
+	# rpm waits for the transaction lock only if it has a terminal, and then without a timeout.
 	patiently "$epoch_file.rpm.log" 'transaction lock' rpm -U --oldpackage --replacepkgs "$@"
 	lists=$(sed -n 's/^locklist *= *//p' /etc/dnf/plugins/versionlock.conf /etc/yum/pluginconf.d/versionlock.conf 2>/dev/null || true)
 	for list in $lists /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml; do
@@ -146,7 +147,7 @@ by_rpm() {
 	systemctl daemon-reload
 }
 
-# by_package DIRECTORY PACKAGE...: install these.
+# by_package DIRECTORY PACKAGE...: install Debian or RPM packages from DIRECTORY.
 by_package() {
 	cd -- "$1"
 	shift
@@ -155,10 +156,10 @@ by_package() {
 		return
 		;;
 	esac
-	command -v dpkg >/dev/null || fail 78 "dpkg is not installed there"
+	command -v dpkg >/dev/null || fail 78 "dpkg is not installed on the host"
 	held=$epoch_file.held
-	# dpkg takes a package off hold as it installs it. What was held is kept until that is fixed, also
-	# for who installs them after an attempt that was cut off.
+	# dpkg clears the hold on a package when it installs it. Save the holds in a file until they are restored,
+	# so that they also survive an interrupted installation.
 	if [ ! -e "$held" ]; then
 		for package; do
 			dpkg-query -W -f '${Package} ${db:Status-Want}\n' "${package%.deb}" 2>/dev/null || true
@@ -173,8 +174,8 @@ by_package() {
 	systemctl daemon-reload
 }
 
-# keep COMPONENT MANIFEST: copy a static pod's manifest to where a start takes it from, as a whole or not at all. A
-# copy of before is good for as long as nobody has changed the manifest since.
+# keep COMPONENT MANIFEST: atomically save a copy of a static pod's manifest for its next start. An existing
+# copy is reused unless the manifest has changed since.
 keep() {
 	kept=$stopped/$1/pod.yaml
 	[ ! -e "$kept" ] || [ "$2" -nt "$kept" ] || return 0
@@ -184,7 +185,7 @@ keep() {
 	mv -f -- "$kept.new" "$kept"
 }
 
-# start COMPONENT UNIT: what it was stopped for is over.
+# start COMPONENT UNIT: start the unit and delete the record that pawl stopped it.
 start() {
 	systemctl reset-failed -- "$2" 2>/dev/null || true
 	order start "$2"
@@ -193,17 +194,17 @@ start() {
 
 case $epoch in '' | *[!0-9]*) fail 64 "the epoch must be a number" ;; esac
 mkdir -p -- "$(dirname -- "$epoch_file")"
-umask 077 # who may read the lock may hold it, and with it the start of what was stopped here
+umask 077 # any user who can read the lock file could hold it and block restarts
 exec 9>>"$(dirname -- "$epoch_file")/lock"
 umask 022
-flock -w "$seconds" 9 || fail 75 "another pawl process is at work on this host"
+flock -w "$seconds" 9 || fail 75 "another pawl process holds the lock on this host"
 
 seen=0
 [ ! -e "$epoch_file" ] || seen=$(cat -- "$epoch_file") || fail 74 "$epoch_file cannot be read"
-case $seen in '' | *[!0-9]* | ???????????*) fail 74 "$epoch_file does not hold an epoch" ;; esac
+case $seen in '' | *[!0-9]* | ???????????*) fail 74 "$epoch_file does not contain a valid epoch" ;; esac
 [ "$epoch" -ge "$seen" ] || { echo "$seen"; fail 77 "epoch $epoch is behind $seen"; }
 if [ "$epoch" -gt "$seen" ]; then
-	echo "$epoch" >"$epoch_file.new" || fail 74 "$epoch_file cannot be written: is its disk full?"
+	echo "$epoch" >"$epoch_file.new" || fail 74 "$epoch_file cannot be written; check the free disk space"
 	flush "$epoch_file.new"
 	mv -f -- "$epoch_file.new" "$epoch_file"
 	flush "$(dirname -- "$epoch_file")"
@@ -212,19 +213,19 @@ if [ -n "$window" ]; then
 	read -r up _ </proc/uptime
 	up=${up%.*}${up#*.}
 	{ [ "$up" -ge "${window%-*}" ] && [ "$up" -le "${window#*-}" ]; } ||
-		fail 76 "the order came $((up - ${window%-*}))0 ms after the others were looked at: later than policy.timeouts.check_ttl allows"
+		fail 76 "the safety check expired: it was $((up - ${window%-*}))0 ms old when the command arrived, which exceeds policy.timeouts.check_ttl"
 fi
 
 case $verb in
-claim) # prints what operators have taken out of service for a while, and nobody has put back since:
-	# "stopped COMPONENT EPOCH VERSION" and "drained SERVER EPOCH", a line each
+claim) # prints the temporary changes that pawl processes have not reverted, one per line:
+	# "stopped COMPONENT EPOCH VERSION" or "drained SERVER EPOCH"
 	for record in "$stopped"/*/record; do
 		[ -e "$record" ] || continue
 		component=${record%/record}
 		component=${component##*/}
 		{ read -r by && read -r since && read -r _ && read -r version && read -r flags && read -r unit; } \
 			<"$record" || since=''
-		if [ -e "$stopped/$component/pod.yaml" ]; then # a boot starts no pod whose manifest is away
+		if [ -e "$stopped/$component/pod.yaml" ]; then # a reboot does not start a pod whose manifest was removed
 			back=$([ ! -e "$flags" ] || echo yes)
 		else
 			back=$([ "$since" = "$boot" ] && [ "$(systemctl is-active -- "$unit")" != active ] || echo yes)
@@ -238,7 +239,7 @@ claim) # prints what operators have taken out of service for a while, and nobody
 	for record in "$drained"/*; do
 		[ -e "$record" ] || continue
 		{ read -r by && read -r since; read -r mover || mover=''; } <"$record" || since=''
-		case $mover in /*) [ -e "$mover" ] || since=$boot ;; esac # a boot starts no pod whose manifest is away
+		case $mover in /*) [ -e "$mover" ] || since=$boot ;; esac # a reboot does not start a pod whose manifest was removed
 		if [ "$since" = "$boot" ] || [ "$since" = always ]; then echo "drained ${record##*/} $by"; else rm -f -- "$record"; fi
 	done
 	;;
@@ -247,7 +248,7 @@ plan) # DIGEST running|ended: record the status of a verified plan, so that anot
 	echo "$2" >"$epoch_file.plans/$1.new"
 	install_file "$epoch_file.plans/$1" "$epoch_file.plans/$1.new"
 	;;
-commit) # UPLOADED FINAL: SHA-256 list on stdin; verify, flush, rename in beside the others
+commit) # UPLOADED FINAL: verify an upload against the SHA-256 list on stdin, sync it, and rename it to FINAL
 	uploaded=$1 final=$2
 	sums=$(cat)
 	if [ -d "$uploaded" ]; then
@@ -255,7 +256,7 @@ commit) # UPLOADED FINAL: SHA-256 list on stdin; verify, flush, rename in beside
 		printf '%s\n' "$sums" | verify "$uploaded"
 		flush "$uploaded"/*
 		if [ -d "$final" ]; then
-			# The same version again (a repair): the files are swapped in one by one.
+			# The version already exists (a repair), so replace its files one by one.
 			find "$uploaded" -mindepth 1 -exec mv -f -t "$final" -- {} +
 			rm -rf -- "$uploaded"
 			printf '%s\n' "$sums" | verify "$final"
@@ -263,31 +264,31 @@ commit) # UPLOADED FINAL: SHA-256 list on stdin; verify, flush, rename in beside
 			mv -- "$uploaded" "$final"
 		fi
 		flush "$(dirname -- "$final")"
-	else # it lies there already
+	else # already staged
 		printf '%s\n' "$sums" | verify "$final"
 	fi
 	;;
-switch) # DIRECTORY VERSION: SHA-256 list on stdin; compare, point DIRECTORY/current at VERSION
+switch) # DIRECTORY VERSION: verify against the SHA-256 list on stdin, and point DIRECTORY/current to VERSION
 	verify "$1/$2"
 	point "$1" "$2"
 	;;
-write) # FILE OLD NEW: replace FILE by stdin if its content has the SHA-256 OLD, and stdin has NEW
-	[ ! -L "$1" ] || set -- "$(readlink -f -- "$1")" "$2" "$3" # what a link names changes, and the link stays
+write) # FILE OLD NEW: replace FILE with stdin if FILE has the SHA-256 OLD and stdin has the SHA-256 NEW
+	[ ! -L "$1" ] || set -- "$(readlink -f -- "$1")" "$2" "$3" # update the target of a link, and keep the link
 	now=absent
 	[ ! -e "$1" ] || now=$(digest "$1")
-	[ "$now" = "$2" ] || fail 75 "$1 was changed by somebody else meanwhile"
+	[ "$now" = "$2" ] || fail 75 "$1 was modified by another process"
 	mkdir -p -- "$(dirname -- "$1")"
 	rm -f -- "$1.pawl"
 	(umask 077 && cat >"$1.pawl")
-	# A connection that breaks ends stdin as its end would.
+	# A lost connection looks like the normal end of stdin, so verify the content.
 	if [ "$(digest "$1.pawl")" != "$3" ]; then
 		rm -f -- "$1.pawl"
-		fail 75 "what is to stand in $1 did not arrive as a whole"
+		fail 75 "the upload of $1 was incomplete"
 	fi
 	install_file "$1" "$1.pawl"
 	;;
-replace) # DIRECTORY VERSION PLACE NOW: as `switch`, where the unit starts a plain file in PLACE. The programs
-	# there, of version NOW ("" for none), are kept as DIRECTORY/NOW before others take their place.
+replace) # DIRECTORY VERSION PLACE NOW: like `switch`, for a unit that starts a regular file in PLACE. The installed
+	# binaries, of version NOW ("" for none), are backed up to DIRECTORY/NOW before they are replaced.
 	wanted=$(cat)
 	if [ "$2" != "$4" ]; then
 		printf '%s\n' "$wanted" | verify "$1/$2"
@@ -301,10 +302,10 @@ replace) # DIRECTORY VERSION PLACE NOW: as `switch`, where the unit starts a pla
 	fi
 	printf '%s\n' "$wanted" | put "$1/$2" "$3" "${1##*/}"
 	;;
-stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: order the stop; who called waits, so that the lock is
-	# not held meanwhile. With the four, it is to run again soon, and what it ran with is put on record
-	# first, with the SHA-256 list on stdin: should this operator never come back, the next one finds
-	# it (`claim`, `revive`). PLACE is where the plain file lies that the unit starts, "" for none.
+stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: request a stop. The caller waits for it, so that the lock
+	# is not held meanwhile. The optional arguments mark a temporary stop: the version, flags and SHA-256 list (stdin)
+	# are recorded first, so that the next pawl process can restart the unit if this one dies (`claim`, `revive`).
+	# PLACE is the directory of the regular file that the unit starts, or "" if there is none.
 	rm -rf -- "${stopped:?}/$1"
 	if [ $# -gt 2 ]; then
 		mkdir -p -- "$stopped/$1"
@@ -317,7 +318,7 @@ stop) # COMPONENT UNIT [DIRECTORY VERSION FLAGS_FILE PLACE]: order the stop; who
 start) # COMPONENT UNIT
 	start "$1" "$2"
 	;;
-revive) # COMPONENT UNIT: start it as it ran before it was stopped; nothing where that has happened
+revive) # COMPONENT UNIT: start a stopped unit with its previous version and flags, unless it was already started
 	[ -e "$stopped/$1/record" ] || exit 0
 	{ read -r _; read -r _; read -r directory; read -r version; read -r flags; read -r _; read -r place || place=''; } \
 		<"$stopped/$1/record"
@@ -340,11 +341,11 @@ revive) # COMPONENT UNIT: start it as it ran before it was stopped; nothing wher
 	fi
 	start "$1" "$2"
 	;;
-keep) # COMPONENT MANIFEST: so that it can be changed; the pod goes on as it is
+keep) # COMPONENT MANIFEST: save a copy of the manifest for editing, without affecting the running pod
 	keep "$1" "$2"
 	;;
-park) # COMPONENT MANIFEST VERSION: take a static pod's manifest away, so that the kubelet ends the pod;
-	# who called waits. It is kept for `place`: as it is to be, and for whoever takes over as it was.
+park) # COMPONENT MANIFEST VERSION: remove a static pod's manifest, so that the kubelet stops the pod. The caller
+	# waits for that. Two copies are kept for `place`: the desired manifest, and the previous one for recovery.
 	if [ -e "$2" ]; then
 		keep "$1" "$2"
 		cp -p -- "$stopped/$1/pod.yaml" "$stopped/$1/before.yaml"
@@ -354,12 +355,12 @@ park) # COMPONENT MANIFEST VERSION: take a static pod's manifest away, so that t
 		flush "$(dirname -- "$2")"
 	fi
 	;;
-place) # COMPONENT MANIFEST pod|before: put it back, as it is to be or as it was; the kubelet starts it.
-	# Nothing where it is there, or (before) was put back since.
+place) # COMPONENT MANIFEST pod|before: restore the desired (pod) or previous (before) manifest to start the pod.
+	# An existing manifest is left unchanged, and `before` does nothing if the manifest was already restored.
 	[ "$3" = pod ] || [ -e "$stopped/$1/before.yaml" ] || exit 0
 	if [ ! -e "$2" ]; then
-		[ -e "$stopped/$1/$3.yaml" ] || fail 74 "$2 is not there, nor kept anywhere"
-		new=$(dirname -- "$2")/.$1.pawl # the kubelet reads no file whose name begins with a dot
+		[ -e "$stopped/$1/$3.yaml" ] || fail 74 "$2 does not exist, and there is no saved copy"
+		new=$(dirname -- "$2")/.$1.pawl # the kubelet ignores dot files
 		cp -p -- "$stopped/$1/$3.yaml" "$new"
 		flush "$new"
 		mv -f -- "$new" "$2"
@@ -369,9 +370,9 @@ place) # COMPONENT MANIFEST pod|before: put it back, as it is to be or as it was
 		rm -f -- "$stopped/$1/record" "$stopped/$1/before.yaml"
 	fi
 	;;
-address) # leave|join NAME MOVER: have this host give up an address that moves between hosts, or take part
-	# again. MOVER is the unit that gives it the address, or the manifest of such a static pod. That it is out
-	# is put on record first, as a drain is.
+address) # leave|join NAME MOVER: make this host release a virtual IP address, or rejoin its failover group.
+	# MOVER is the unit or static pod manifest that manages the address. As with a drain, the change is
+	# recorded before it is made.
 	aside=$epoch_file.aside/${3##*/}
 	if [ "$1" = leave ]; then
 		mkdir -p -- "$drained"
@@ -391,8 +392,8 @@ address) # leave|join NAME MOVER: have this host give up an address that moves b
 		case $3 in
 		/*)
 			if [ ! -e "$3" ]; then
-				[ -e "$aside" ] || fail 74 "$3 is not there, nor kept anywhere"
-				new=${3%/*}/.${3##*/}.pawl # the kubelet reads no file whose name begins with a dot
+				[ -e "$aside" ] || fail 74 "$3 does not exist, and there is no saved copy"
+				new=${3%/*}/.${3##*/}.pawl # the kubelet ignores dot files
 				cp -p -- "$aside" "$new"
 				flush "$new"
 				mv -f -- "$new" "$3"
@@ -403,7 +404,7 @@ address) # leave|join NAME MOVER: have this host give up an address that moves b
 		rm -f -- "$drained/$2"
 	fi
 	;;
-package) # DIRECTORY PACKAGE...: SHA-256 list on stdin; compare, and install these packages from there
+package) # DIRECTORY PACKAGE...: verify against the SHA-256 list on stdin, and install the packages
 	verify "$1"
 	by_package "$@"
 	;;
@@ -425,32 +426,32 @@ kubeadm) # DIRECTORY ARG...: verify and run the kubeadm in DIRECTORY, and print 
 	rm -rf -- "$work"
 	cat -- "$log"
 	;;
-renew) # have the kubeadm that is installed renew every certificate that it has made for this host
-	command -v kubeadm >/dev/null || fail 78 "kubeadm is not installed there"
+renew) # renew all kubeadm-managed certificates on this host with the installed kubeadm
+	command -v kubeadm >/dev/null || fail 78 "kubeadm is not installed on the host"
 	log=$epoch_file.kubeadm.log
 	(umask 077 && kubeadm certs renew all >"$log" 2>&1 </dev/null) ||
-		fail 74 "kubeadm certs renew did not succeed; $log there says: $(tail -n 5 -- "$log" | tr '\n' ' ')"
+		fail 74 "kubeadm certs renew failed. The end of $log: $(tail -n 5 -- "$log" | tr '\n' ' ')"
 	;;
-remove) # DIRECTORY: a throw-away one that pawl made
-	case $1 in */pawl-* | */.pawl-*) rm -rf -- "$1" ;; *) fail 64 "$1 is not pawl's" ;; esac
+remove) # DIRECTORY: delete a temporary directory that pawl created
+	case $1 in */pawl-* | */.pawl-*) rm -rf -- "$1" ;; *) fail 64 "$1 is not a temporary directory of pawl" ;; esac
 	;;
-sweep) # PREFIX: the throw-away directories of operators before this one, which died or lost the host
+sweep) # PREFIX: delete the temporary directories of earlier pawl processes that died or lost their connection
 	for left in "$1"*; do
 		case $left in *-"$epoch") ;; */pawl-* | */.pawl-*) rm -rf -- "$left" ;; esac
 	done
 	;;
-socket) # SOCKET [drain|ready SERVER]: one command from stdin to a unix socket, its answer to stdout.
-	# That a load balancer's server is drained is put on record first, as a stop is.
-	command -v socat >/dev/null || fail 78 "socat is not installed there"
+socket) # SOCKET [drain|ready SERVER]: send one command from stdin to a Unix socket, and print the response.
+	# As with a stop, the drain of a load balancer backend is recorded before it is made.
+	command -v socat >/dev/null || fail 78 "socat is not installed on the host"
 	if [ "${2-}" = drain ]; then
 		mkdir -p -- "$drained"
 		printf '%s\n' "$epoch" "$boot" >"$drained/$3"
 	fi
-	socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || fail 69 "nobody listens there"
+	socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || fail 69 "nothing is listening"
 	[ "${2-}" != ready ] || rm -f -- "$drained/$3"
 	;;
-balancer) # drain|returns|ready SERVER: put on record that this host's server is out of a load balancer
-	# which keeps no record itself, such as a cloud's; no reboot puts it back
+balancer) # drain|returns|ready SERVER: record that this host is drained in a load balancer that keeps no such
+	# record itself, such as a cloud load balancer. The record remains valid after a reboot.
 	case $1 in
 	drain)
 		mkdir -p -- "$drained"

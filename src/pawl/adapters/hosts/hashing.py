@@ -1,4 +1,4 @@
-"""SHA-256 sums as they travel between pawl and a host."""
+"""Compute SHA-256 checksums on hosts, and convert them to and from sha256sum format."""
 
 from __future__ import annotations
 
@@ -7,17 +7,22 @@ import re
 from pawl.model.facts.cluster import Sums
 
 SECONDS = 30.0
-"""Deadline for hashing the files of one component: some 250 MB at most, from a slow disk."""
+"""The timeout for hashing one component's files, which total up to 250 MB, on a slow disk."""
 DIGEST = """\
 digest() { { openssl dgst -sha256 -r 2>/dev/null || sha256sum; } | cut -d' ' -f1; }
 """
-"""Shell function: print the SHA-256 of stdin. Where sha256sum is built without OpenSSL, as in
-Debian 12, it takes 0.43 s of a core for an API server of 105 MB, and openssl 0.09 s."""
+"""A shell function that prints the SHA-256 of stdin, preferring openssl for speed.
+
+For a 105 MB API server binary, openssl takes 0.09 s of CPU time. A sha256sum that was built without
+OpenSSL, as in Debian 12, takes 0.43 s.
+"""
 WRITE = """\
 write() { dd bs=1M iflag=fullblock oflag=dsync status=none of="$1"; }
 """
-"""Shell function: write stdin to a file a piece at a time. An etcd member on the same disk waits
-for all that a `sync` finds unwritten: 0.7 s were seen, by every member where they share it."""
+"""A shell function that writes stdin to a file and syncs it in 1 MiB blocks.
+
+A single large `sync` blocks every etcd member on the same disk. Stalls of 0.7 s were measured.
+"""
 LISTING = f"""\
 {DIGEST}cd -- "$1" 2>/dev/null || exit 0
 for file in *; do
@@ -32,15 +37,15 @@ pid=${{pid#*=}}
 [ "${{pid:-0}}" -gt 0 ] || exit 0
 digest <"/proc/$pid/exe"
 """
-"""Through /proc the bytes are those that run, also where the file was replaced or removed since."""
+"""A script that hashes a unit's running binary through /proc, even if the file was replaced."""
 _LINE = re.compile(r"([0-9a-f]{64}) [ *]([\w.+-]+)")
 
 
 def listed(files: Sums) -> str:
-    """As `sha256sum -c` reads them."""
+    """Format checksums as input for `sha256sum -c`."""
     return "".join(f"{sha256}  {name}\n" for name, sha256 in sorted(files.items()))
 
 
 def parsed(text: str) -> Sums:
-    """Return the checksums in `text`, without lines of another kind and unknown programs."""
+    """Parse sha256sum output, skipping lines in other formats and unexpected file names."""
     return {m[2]: m[1] for line in text.splitlines() if (m := _LINE.fullmatch(line))}

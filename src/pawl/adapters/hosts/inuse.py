@@ -1,9 +1,9 @@
-"""What hosts have in use, read by two or three remote commands each.
+"""Read the flags and configuration files that components use, in two or three commands per host.
 
-First the places that do not depend on anything (units, their files and their processes, static
-pods); then the files that the flags found there name; then files that those name. A process counts
-only when systemd says that the component's unit owns it, and no container is looked into: the files
-of a static pod's component are read where its manifest mounts them from.
+The first command reads the systemd units, their files and processes, and the static pod manifests.
+Later commands read the files that the flags refer to, and then the files that those files refer to.
+A process is considered only if systemd reports that it belongs to the component's unit. Containers
+are never inspected: a static pod's files are read from the host paths that its manifest mounts.
 """
 
 from __future__ import annotations
@@ -33,22 +33,25 @@ from pawl.model.settings.machines import HostConfig
 
 SCRIPT = resources.files("pawl.adapters.hosts").joinpath("inuse.sh").read_text()
 AT_ONCE = 16
-"""Hosts read at the same time: each costs this machine two SSH channels and some parsing."""
+"""The number of hosts to read concurrently. Each needs two SSH channels and some parsing."""
 ROUNDS = 4
-"""A flag names a kubelet's configuration, that a directory of static pods, their flags an admission
-configuration, and that its plugins' files."""
+"""The maximum depth of file references to follow on a host.
+
+The longest chain is the kubelet's configuration, the static pod directory, the API server's
+admission configuration, and the configuration files of its plugins.
+"""
 _ROLES = ("control-plane", "worker")
 _MAY_BE_ABSENT = ("bootstrap-kubeconfig",)
 STATIC_PODS = "/etc/kubernetes/manifests"
-"""Read on every host; another directory where a kubelet names it."""
+"""The default static pod directory, which is read on every host in addition to a custom one."""
 _DIRECTORIES = {"config-dir": "directory", "pod-manifest-path": "manifests"}
 _PLUGIN = re.compile(r"plugins\[\d+\]\.path")
 _NOT_READ_HERE = ("etcd", "kubectl")
-"""etcd's flags are judged by its own checks (PAWL-E012); kubectl has none."""
+"""Components whose flags are not read: etcd has its own check (PAWL-E012), kubectl has none."""
 
 
 class UseReader:
-    """Reads what hosts have in use, over SSH connections that the other readers share."""
+    """Reads the flags and configuration files in use on hosts, over shared SSH connections."""
 
     def __init__(self, connections: Connections, layout: LayoutConfig, timeout: float) -> None:
         self._connections = connections
@@ -58,7 +61,7 @@ class UseReader:
     async def read(self, hosts: Sequence[HostConfig]) -> tuple[Reading, ...]:
         slots = asyncio.Semaphore(AT_ONCE)
 
-        async def one(host: HostConfig) -> Reading:
+        async def read_host(host: HostConfig) -> Reading:
             async with slots:
                 try:
                     with answer_of(host.name):
@@ -67,8 +70,8 @@ class UseReader:
                     unread = Unread(source="configuration", why=str(error))
                     return Reading(use=HostUse(host=host.name, unread=(unread,)))
 
-        wanted = [h for h in hosts if any(r in _ROLES for r in h.roles)]
-        return tuple(await asyncio.gather(*(one(h) for h in wanted)))
+        nodes = [h for h in hosts if any(r in _ROLES for r in h.roles)]
+        return tuple(await asyncio.gather(*(read_host(h) for h in nodes)))
 
     async def _host(self, host: HostConfig) -> Reading:
         arguments: list[str] = []
@@ -79,31 +82,33 @@ class UseReader:
                     self._layout.unit_of(component),
                     self._layout.flags_file(component),
                 ]
-        gathered = Gathered(host.name, self._layout.flags_variable)
-        gathered.told(await self._run(host.name, "first", arguments))
-        gathered.settle()
+        collector = Gathered(host.name, self._layout.flags_variable)
+        collector.told(await self._run(host.name, "first", arguments))
+        collector.settle()
         for _ in range(ROUNDS):
-            if not (wanted := gathered.wanted()):
+            if not (requests := collector.wanted()):
                 break
-            asked = [word for w in wanted for word in (w.mode, w.source)]
-            gathered.told(await self._run(host.name, "files", asked), wanted)
-        return gathered.reading()
+            request_arguments = [word for w in requests for word in (w.mode, w.source)]
+            collector.told(await self._run(host.name, "files", request_arguments), requests)
+        return collector.reading()
 
     async def _run(self, host: str, what: str, arguments: Sequence[str]) -> str:
         argv = ["/bin/sh", "-s", "--", what, *arguments]
-        ran = await self._connections.run(host, argv, timeout=self._timeout, stdin=SCRIPT)
-        if not f"\n{ran.out}".rstrip().endswith("\nend"):
+        result = await self._connections.run(host, argv, timeout=self._timeout, stdin=SCRIPT)
+        if not f"\n{result.out}".rstrip().endswith("\nend"):
             raise Unreachable(
-                f"{host} did not finish telling what it has in use (code {ran.code}): "
-                f"{ran.said[-300:]}"
+                f"reading the component configuration on {host} failed (exit code {result.code}): "
+                f"{result.said[-300:]}"
             )
-        return ran.out
+        return result.out
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A file that a flag or another file names: `path` as the component calls it, `source` where it
-    lies on the host."""
+    """A configuration file to read, which a flag or another file refers to.
+
+    `path` is the path that the component sees, and `source` is the corresponding path on the host.
+    """
 
     component: str
     role: str
@@ -114,7 +119,7 @@ class Wanted:
 
 
 class Gathered:
-    """Lines of the script become facts, whatever their order."""
+    """Builds a host's configuration facts from the output lines of inuse.sh, in any order."""
 
     def __init__(self, host: str, variable: str) -> None:
         self._host, self._variable = host, variable
@@ -134,11 +139,13 @@ class Gathered:
         self._environments: set[str] = set()
 
     def told(self, out: str, wanted: Sequence[Wanted] = ()) -> None:
-        """Take the script's lines; numbers in them stand for files of `wanted`. Raises
-        Unreachable for an answer that makes no sense."""
+        """Parse the output of inuse.sh, and raise Unreachable if it is malformed.
+
+        File numbers in the output are indexes into `wanted`.
+        """
         with answer_of(self._host):
-            for said in out.split("\n"):
-                key, *values = said.split("\t")
+            for row in out.split("\n"):
+                key, *values = row.split("\t")
                 self._line(key, values, wanted)
 
     def _line(self, key: str, values: list[str], wanted: Sequence[Wanted]) -> None:
@@ -162,35 +169,38 @@ class Gathered:
                 self._selinux = state
             case "subordinate-ids", [start, count]:
                 self._last_id = max(self._last_id, min(int(start) + int(count) - 1, 2**32))
-            case "unread", [path, why]:
-                self._unread.append(Unread(source=path, why=why))
+            case "unread", [path, reason]:
+                self._unread.append(Unread(source=path, why=reason))
             case "got", [number, data]:
-                ask = wanted[int(number)]
-                self._document(ask, ask.path, base64.b64decode(data))
+                request = wanted[int(number)]
+                self._document(request, request.path, base64.b64decode(data))
             case "member", [number, path, data]:
                 self._document(wanted[int(number)], path, base64.b64decode(data))
             case "hits", [number, data]:
-                ask = wanted[int(number)]
+                request = wanted[int(number)]
                 text = base64.b64decode(data).decode("utf-8", "replace")
                 self._documents.append(
-                    docs.secret_document(text, ask.component, ask.role, ask.path)
+                    docs.secret_document(text, request.component, request.role, request.path)
                 )
-            case "missing", [number, why]:
-                ask = wanted[int(number)]
-                if ask.named_by not in _MAY_BE_ABSENT:
-                    source = f"{ask.source} ({ask.role} of {ask.component})"
-                    self._unread.append(Unread(source=source, why=why))
+            case "missing", [number, reason]:
+                request = wanted[int(number)]
+                if request.named_by not in _MAY_BE_ABSENT:
+                    source = f"{request.source} ({request.role} of {request.component})"
+                    self._unread.append(Unread(source=source, why=reason))
 
     def settle(self) -> None:
-        """Every unit is read whole: what its files say counts, and of its process what they do not
-        explain."""
+        """Merge the flags and variables from the unit files with those of the running processes.
+
+        The unit files take precedence. A process contributes only values that the files do not
+        explain.
+        """
         for unit in self._units.values():
             self._flags += unit.flags()
             self._variables += unit.variables()
         self._flags = merged(self._flags, self._running)
-        told = {(v.component, v.name, v.value) for v in self._variables if v.line}
+        defined = {(v.component, v.name, v.value) for v in self._variables if v.line}
         self._variables = [
-            v for v in self._variables if v.line or (v.component, v.name, v.value) not in told
+            v for v in self._variables if v.line or (v.component, v.name, v.value) not in defined
         ]
 
     def _file(self, kind: str, component: str, path: str, data: bytes) -> None:
@@ -213,16 +223,16 @@ class Gathered:
         if kind == "fragment":
             unit.fragment(text, path)
         elif path not in self._environments:
-            # The layout's flags file is mostly one that the unit names too.
+            # The layout's flags file is usually also an EnvironmentFile of the unit.
             self._environments.add(path)
             if kind == "flags" and not unit.flags():
-                # A unit that was not found, or starts the component by another way: the file that
-                # pawl itself would write is what counts.
+                # The unit was not found or starts the component indirectly, so use the flags file
+                # that pawl would write.
                 unit.fragment(f"[Service]\nExecStart={component} ${self._variable}\n", path)
             unit.environment(text, path)
 
     def wanted(self) -> list[Wanted]:
-        """Return the files that flags and configuration name and that were not read yet."""
+        """Return the unread files that the collected flags and configuration files refer to."""
         out: list[Wanted] = []
 
         def want(component: str, role: str, path: str, mode: str, named_by: str = "") -> None:
@@ -234,7 +244,7 @@ class Gathered:
             if source:
                 out.append(Wanted(component, role, path, mode, source, named_by))
             else:
-                why = "it lies in the container of a static pod, not on the host"
+                why = "it is inside the container of a static pod, not on the host"
                 self._unread.append(Unread(source=f"{path} ({role} of {component})", why=why))
 
         for component, role, path, secret, name in docs.files_named(self._flags):

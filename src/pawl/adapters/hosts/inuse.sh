@@ -1,21 +1,21 @@
-# What a host's Kubernetes components are started with. Prints "key<TAB>value..." lines, files as
-# base64. Reads only. Of files with secrets only the words that name kinds and providers leave the
-# host, of an environment only KUBE_ variables that are no secret.
+# Prints the startup configuration of a host's Kubernetes components as "key<TAB>value..." lines, with files
+# in base64. Changes nothing. For files that contain secrets, only the kinds and provider names leave the
+# host. For process environments, only KUBE_ variables that are not secrets do.
 # usage: sh -s -- first COMPONENT UNIT FLAGS_FILE [COMPONENT UNIT FLAGS_FILE]...
 #        sh -s -- files MODE PATH [MODE PATH]...
 # MODE: plain, secret, directory (of drop-ins), manifests (a directory of static pods)
-# Nothing here looks into a container, nor at a process by its name: whoever runs a pod chooses both.
+# Containers are never inspected and processes are never matched by name, because any pod can fake both.
 LC_ALL=C
 export LC_ALL
 largest=262144
 say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
-why_not() { # PATH: prints why it cannot be read, nothing when it can
-	[ -e "$1" ] || { echo "it is not there"; return; }
-	[ -f "$1" ] || { echo "it is no file"; return; }
+why_not() { # PATH: prints the reason why the file cannot be read, or nothing if it is readable
+	[ -e "$1" ] || { echo "it does not exist"; return; }
+	[ -f "$1" ] || { echo "it is not a regular file"; return; }
 	[ -r "$1" ] || { echo "permission denied"; return; }
 	[ "$(wc -c <"$1")" -le $largest ] || echo "it is larger than $largest bytes"
 }
-put() { # KIND NAME PATH: a file that may be absent
+put() { # KIND NAME PATH: prints a file if it exists
 	[ -e "$3" ] || return 0
 	why=$(why_not "$3")
 	if [ -n "$why" ]; then say unread "$3" "$why"; else say file "$1" "$2" "$3" "$(base64 <"$3" | tr -d '\n')"; fi
@@ -33,7 +33,7 @@ manifests() { # DIRECTORY
 	[ ! -d "$1" ] || [ -r "$1" ] || say unread "$1" "permission denied"
 }
 
-running() { # COMPONENT MAIN_PID CGROUP: the component's own process, of those that its unit owns
+running() { # COMPONENT MAIN_PID CGROUP: prints the component's process from among the processes of its unit
 	{
 		printf '%s\n' "$2"
 		case $3 in /?*) cat "/sys/fs/cgroup$3/cgroup.procs" "/sys/fs/cgroup/systemd$3/cgroup.procs" 2>/dev/null ;; esac
@@ -71,7 +71,7 @@ first() {
 				ControlGroup=*) group=${line#*=} ;;
 				FragmentPath=?*) put fragment "$component" "${line#*=}" ;;
 				DropInPaths=?*) for path in ${line#*=}; do put fragment "$component" "$path"; done ;;
-				EnvironmentFiles=?* | EnvironmentFile=?*) # as older ones print it
+				EnvironmentFiles=?* | EnvironmentFile=?*) # older systemd uses the singular
 					path=${line#*=}
 					put environment "$component" "${path%% (*}"
 					;;
@@ -93,7 +93,7 @@ files() {
 			manifests "$path"
 		elif [ "$mode" = directory ]; then
 			if [ ! -d "$path" ]; then
-				say missing "$number" "it is not there"
+				say missing "$number" "it does not exist"
 			else
 				find "$path" -name '*.conf' ! -type d 2>/dev/null | sort | while IFS= read -r one; do
 					why=$(why_not "$one")

@@ -1,7 +1,7 @@
-"""Which hosts there are: those of pawl.yaml, and machines that a provider has made since.
+"""The inventory of hosts: those in pawl.yaml, and machines that a provider has created since.
 
-A run that adds a machine must reach it at once, though pawl.yaml does not name it yet; so a name
-is looked up in the file first and in the provider's list second.
+A run that adds a machine must connect to it before pawl.yaml lists it. Host names are therefore
+looked up in pawl.yaml first, and then in the provider's machine list.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pawl.ports.machines import Machines
 
 
 class Inventory:
-    """Names to addresses and roles. One instance is shared by all adapters of a session."""
+    """Maps host names to addresses and roles. All adapters of a session share one instance."""
 
     def __init__(self, hosts: Sequence[HostConfig], machines: Machines | None = None) -> None:
         self._file = {h.name: h for h in hosts}
@@ -25,10 +25,11 @@ class Inventory:
         self._gone: frozenset[str] = frozenset()
 
     async def refresh(self) -> tuple[Machine, ...]:
-        """Ask the provider again; its machines complete the file, and take out what is gone.
+        """Query the provider to add new machines to the inventory and remove deleted ones.
 
-        A host of the file counts as gone only when the provider lists machines of its roles and
-        pool, and not this one: a provider that manages one pool says nothing about the rest.
+        A host in pawl.yaml is considered deleted only if it is missing from the provider's list and
+        the list has other machines with the same roles and pool. A provider may manage only some
+        pools.
         """
         if self._machines is None:
             return ()
@@ -49,7 +50,8 @@ class Inventory:
         return tuple(h for h in self.all() if role in h.roles)
 
     async def find(self, name: str) -> HostConfig:
-        """Return the host of that name; raise Unreachable with the remedy if nobody knows it."""
+        """Return the named host; raise Unreachable if neither pawl.yaml nor the provider lists
+        it."""
         known = self._file.get(name) or self._made.get(name)
         if known is None:
             await self.refresh()

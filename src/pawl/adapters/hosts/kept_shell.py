@@ -1,7 +1,7 @@
-"""A root shell that stays open on a host and runs one command after the other.
+"""A persistent root shell on a host that runs commands sequentially.
 
-A run reads a host several times a second. A new SSH session for each reading costs the host a login
-shell and a `sudo`: 14 ms in the lab, where a command in this shell takes 2.
+A run polls each host several times per second. A new SSH session starts a login shell and `sudo`,
+which took 14 ms in a test cluster. A command in the persistent shell took 2 ms.
 """
 
 from __future__ import annotations
@@ -15,22 +15,22 @@ from collections.abc import Callable, Sequence
 import asyncssh
 
 PIECE = 1 << 20
-"""Bytes of an answer that are read at once."""
+"""The chunk size in bytes for reading command output."""
 
 
 class Ended(Exception):
-    """The shell ended before its command was answered; the argument is its standard error."""
+    """The shell exited before the command finished. The exception's argument is its stderr."""
 
 
 class TooLong(Exception):
-    """An answer has more bytes than were allowed."""
+    """A command's output exceeded the size limit."""
 
 
 class KeptShell:
-    """Talks to a `/bin/sh` that reads commands from its standard input.
+    """Runs commands in a remote `/bin/sh` process by writing them to its standard input.
 
-    After any exception, and after a cancellation, it must be closed: the rest of an answer would be
-    taken for the next one.
+    Close the shell after any exception or cancellation. Otherwise, the remaining output of one
+    command could be mistaken for the output of the next.
     """
 
     def __init__(self, process: asyncssh.SSHClientProcess[bytes]) -> None:
@@ -39,23 +39,31 @@ class KeptShell:
     async def run(
         self, argv: Sequence[str], stdin: str, most: int, answers: Callable[[], object]
     ) -> tuple[int, bytes, bytes]:
-        """Run a program; return its exit status, standard output and standard error.
+        """Run a command and return its exit status, stdout and stderr.
 
-        Each of the two may have `most` bytes. `answers` is called at each piece of standard output.
-        The status of a program that a signal ended is 128 plus that signal.
+        If a signal kills the command, its status is 128 plus the signal number.
+
+        Args:
+            most: The size limit in bytes for each of stdout and stderr.
+            answers: Called whenever a chunk of stdout arrives.
         """
         # The markers are new each time, so that no file can contain them. The start marker
         # separates this output from late output of a process that an earlier command left behind.
         start, end = secrets.token_hex(16), secrets.token_hex(16)
-        program = shlex.join(("exec", *argv))
-        fed = f"printf %s {shlex.quote(stdin)} | {program}" if stdin else f"({program}) </dev/null"
-        # Within braces a command that arrives in part is a syntax error, and not another command.
+        executable = shlex.join(("exec", *argv))
+        pipeline = (
+            f"printf %s {shlex.quote(stdin)} | {executable}"
+            if stdin
+            else f"({executable}) </dev/null"
+        )
+        # The braces turn a partially received command into a syntax error instead of a different
+        # command.
         command = (
-            f"{{ printf {start}; printf {start} >&2; {fed}; "
+            f"{{ printf {start}; printf {start} >&2; {pipeline}; "
             f'printf %03d{end} "$?"; printf {end} >&2; }}\n'
         )
         if "\0" in command:
-            raise ValueError("a shell would drop the NUL in this command")
+            raise ValueError("the command contains a NUL byte, which the shell would drop")
         try:
             self._process.stdin.write(command.encode())
         except BrokenPipeError:
@@ -71,7 +79,7 @@ class KeptShell:
         return int(status), output, err
 
     def close(self) -> None:
-        """End the shell, as soon as the command that it may be running has ended."""
+        """Close the shell. It exits after the running command, if any, has finished."""
         self._process.close()
 
 
@@ -90,9 +98,9 @@ async def _read_between(
     """
     buffer, started = bytearray(), False
     with contextlib.suppress(asyncssh.DisconnectError):
-        while piece := await stream.read(PIECE):
+        while chunk := await stream.read(PIECE):
             searched = max(0, len(buffer) - len(end))
-            buffer += piece
+            buffer += chunk
             if not started and (index := buffer.find(start, searched)) >= 0:
                 del buffer[: index + len(start)]
                 started, searched = True, 0

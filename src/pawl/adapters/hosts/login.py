@@ -1,8 +1,7 @@
-"""Log in to a host over SSH as pawl.yaml says: with a key, an agent, or what OpenSSH's own
-configuration names.
+"""Log in to hosts over SSH with the key, agent or OpenSSH configuration set in pawl.yaml.
 
-Host keys are always verified: the known_hosts file is read anew for each connection, since a
-rebuilt machine comes with a new key that its provider has written there.
+Host keys are always verified. The known_hosts file is read for each connection, because a provider
+adds the new host key to it when it rebuilds a machine.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from pawl.model.settings.openssh import next_keys
 
 LOGIN_SECONDS = 5.0
 KEEPALIVE_SECONDS = 3.0
-# AES-GCM has hardware help on every server CPU; asyncssh would prefer ChaCha20, which has none.
+# AES-GCM is hardware-accelerated on every server CPU. ChaCha20, asyncssh's default, is not.
 CIPHERS = (
     "aes128-gcm@openssh.com",
     "aes256-gcm@openssh.com",
@@ -34,16 +33,17 @@ CIPHERS = (
 
 
 HOST_KEYS = "ssh-ed25519,ecdsa-sha2-*,rsa-sha2-*"
-"""Asked for after those that known_hosts has: a host without any of these shows which it has."""
+"""Fallback host key algorithms, so that a host missing from known_hosts still presents a key."""
 TYPES = ("ecdsa", "ed25519", "rsa")
-"""Of keys, as `ssh-keygen -t` has them."""
+"""SSH key types, as named by `ssh-keygen -t`."""
 
 
 class NotTrusted(Unreachable):
-    """A host showed a key that known_hosts does not have for it.
+    """A host presented an SSH host key that is not in known_hosts.
 
-    `shown` is its type and fingerprint: "ssh-ed25519 SHA256:…". `other`: known_hosts has another
-    key for that address.
+    Attributes:
+        shown: The key's type and fingerprint, such as "ssh-ed25519 SHA256:…".
+        other: Whether known_hosts has a different key for the host's address.
     """
 
     def __init__(self, name: str, address: str, shown: str, known_hosts: str, other: bool) -> None:
@@ -51,16 +51,19 @@ class NotTrusted(Unreachable):
         self.address = address
         self.shown = shown
         self.other = other
-        whose = "has another key of it" if other else "has no key of it"
+        detail = "has a different key for this host" if other else "has no key for this host"
         super().__init__(
-            f"the host key of {name} ({shown}) is not trusted: {known_hosts} {whose}; if the "
-            "machine is new or was rebuilt, put its key there, otherwise look who answers"
+            f"the host key of {name} ({shown}) is not trusted: {known_hosts} {detail}; if the "
+            "host is new or was rebuilt, add its key to that file; otherwise, check which machine "
+            "is using the address"
         )
 
 
 class _Client(asyncssh.SSHClient):
-    """Trusts no key that known_hosts does not have, and remembers which one it was. Offers the
-    user's next keys after `key`."""
+    """An SSH client that rejects and records host keys that are not in known_hosts.
+
+    If authentication with `key` fails, the client tries the user's other keys.
+    """
 
     def __init__(self, key: str) -> None:
         self.shown = "a certificate"
@@ -78,9 +81,9 @@ class _Client(asyncssh.SSHClient):
 
     @property
     def types(self) -> list[str]:
-        """Return the `TYPES` of keys that the host says it takes."""
-        told = b",".join(getattr(self._connection, "_server_sig_algs", ())).decode()
-        return [kind for kind in TYPES if kind in told]
+        """Return the SSH key types that the server advertises for authentication."""
+        algorithms = b",".join(getattr(self._connection, "_server_sig_algs", ())).decode()
+        return [kind for kind in TYPES if kind in algorithms]
 
     def validate_host_public_key(
         self, host: str, addr: str, port: int, key: asyncssh.SSHKey
@@ -96,13 +99,20 @@ async def log_in(
     through: asyncssh.SSHClientConnection | None = None,
     seconds: float = LOGIN_SECONDS,
 ) -> asyncssh.SSHClientConnection:
-    """Return a new connection to `address`, by way of another where one is given. `seconds` is the
-    deadline: some hosts ask a directory or DNS for each login.
+    """Open an SSH connection to a host.
 
-    Raises `NotTrusted`, `Unreachable`, or what asyncssh and the network say.
+    Args:
+        through: The jump host connection to tunnel through, if any.
+        seconds: The login timeout. Some hosts query a directory service or DNS for each login.
+
+    Raises:
+        NotTrusted: The host key is not in known_hosts.
+        Unreachable: The address or an SSH file is invalid. asyncssh and network errors propagate.
     """
-    if not is_host(address):  # `ssh.config` may put it into a command: ProxyCommand, Match exec
-        raise Unreachable(f"{name} is not asked: {address!r} is no host's name or IP address")
+    if not is_host(address):  # ProxyCommand or Match exec could pass it to a shell
+        raise Unreachable(
+            f"cannot connect to {name}: {address!r} is not a valid host name or IP address"
+        )
     client = _Client(ssh.key)
     known = _known_hosts(Path(ssh.known_hosts))
     try:
@@ -117,7 +127,7 @@ async def log_in(
             agent_path=() if ssh.agent or ssh.config else None,
             config=[ssh.config] if ssh.config else None,
             client_factory=lambda: client,
-            agent_forwarding=False,  # whatever `ssh.config` says: hosts could log in with it
+            agent_forwarding=False,  # overrides `ssh.config`: a host could misuse the agent
             compression_algs=None,
             encryption_algs=list(CIPHERS),
             connect_timeout=seconds,
@@ -133,31 +143,43 @@ async def log_in(
         raise asyncssh.PermissionDenied(
             f"{error.reason}{_other_types(ssh.key, client.types)}"
         ) from error
-    except ValueError as error:  # a file that was good when pawl.yaml was read
+    except ValueError as error:  # the file became invalid after pawl.yaml was loaded
         raise Unreachable(
             f"{ssh.key or ssh.config} or {ssh.known_hosts} cannot be used for SSH: {error}"
         ) from error
 
 
 def _other_types(key: str, taken: Sequence[str]) -> str:
-    """Return which types of keys to try where that of `key` may be why it was refused. sshd before
-    9.6 tells all that it knows, not what it takes, so one in FIPS mode may still refuse ed25519."""
-    told = asyncssh.read_private_key(key).get_algorithm() if key else "ed25519"
-    mine = next((kind for kind in TYPES if kind in told), "")
-    if mine and taken and mine not in taken:
-        return f"; it takes no {mine} keys, but {' and '.join(taken)}: ssh-keygen -t {taken[0]}"
-    if mine != "ed25519":
+    """Return advice on which SSH key type to use if the type of `key` may have been rejected.
+
+    Before version 9.6, sshd advertises all algorithms that it supports instead of those that it
+    accepts. A host in FIPS mode may therefore advertise ed25519 and still reject it.
+    """
+    algorithm = asyncssh.read_private_key(key).get_algorithm() if key else "ed25519"
+    key_type = next((kind for kind in TYPES if kind in algorithm), "")
+    if key_type and taken and key_type not in taken:
+        return (
+            f"; the host does not accept {key_type} keys, only {' and '.join(taken)}: "
+            f"ssh-keygen -t {taken[0]}"
+        )
+    if key_type != "ed25519":
         return ""
-    return "; one in FIPS mode takes no ed25519 keys, but ecdsa and rsa: ssh-keygen -t ecdsa"
+    return (
+        "; a host in FIPS mode does not accept ed25519 keys, only ecdsa and rsa: "
+        "ssh-keygen -t ecdsa"
+    )
 
 
 def _known_hosts(file: Path) -> str | bytes:
-    """Return the file, or one without keys where there is none: asyncssh would take the user's."""
+    """Return the known_hosts path, or an empty key list if the file does not exist.
+
+    Without this, asyncssh would fall back to the user's own known_hosts file.
+    """
     return str(file) if file.exists() else b"# none\n"
 
 
 async def jump_host(ssh: SshConfig, seconds: float) -> asyncssh.SSHClientConnection:
-    """Return a new connection to the host through which the others are reached."""
+    """Open an SSH connection to the configured jump host."""
     url = urlsplit(f"ssh://{ssh.jump}")
     through = replace(ssh, user=url.username or ssh.user, port=url.port or ssh.port, jump="")
     try:
@@ -165,5 +187,5 @@ async def jump_host(ssh: SshConfig, seconds: float) -> asyncssh.SSHClientConnect
             through, f"the jump host {ssh.jump}", url.hostname or "", seconds=seconds
         )
     except (OSError, asyncssh.Error) as error:
-        why = cause(error, f"it took no login within {seconds:g} s")
-        raise Unreachable(f"the jump host {ssh.jump} lets nobody through: {why}") from error
+        reason = cause(error, f"login timed out after {seconds:g} s")
+        raise Unreachable(f"cannot connect to the jump host {ssh.jump}: {reason}") from error

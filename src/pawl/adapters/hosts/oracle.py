@@ -1,18 +1,18 @@
-"""Asking a target's binary that lies in the cache of this machine about another host's flags.
+"""Validate each host's flags by running the target version's binary from the local cache.
 
-The question is that of `flagcheck`: a binary with the flags in use and one more that its validation
-always refuses, so that it stops before it listens, connects or writes. Here, beside that:
+As in `flagcheck`, the binary gets the flags in use plus one flag that always fails validation, so
+it exits before it listens, connects or writes. Running it locally needs these precautions:
 
-  it runs confined (`adapters.confine`): flags and files come from a host, and whatever they say,
-  nothing outside its own directory is read or changed, and nobody is reached;
-  the configuration files in use are copied into that directory (0700, files 0600) under numbers,
-  never under a name that a host gave, and it is removed afterwards, whatever happens;
-  a throw-away key stands in for the service account's signing key, which never leaves its host;
-  `--cert-dir` points into that directory too, because a server without a certificate makes one;
-  what depends on the machine that is asked (its cgroups, files that only the host has) is no
-  complaint: facts of the host are judged by the checks.
+- The binary runs in a sandbox (`adapters.confine`), because the flags and files come from a host.
+  It has no network access and cannot read or write outside its temporary directory.
+- Configuration files are copied into that directory (mode 0700, files 0600) under numeric names,
+  never under names from the host. The directory is always removed afterward.
+- A temporary key replaces the service account signing key, which never leaves its host.
+- `--cert-dir` also points into that directory, because a server generates a missing certificate.
+- Errors that depend on the local machine (its cgroups, or files that exist only on the host) are
+  ignored. The preflight checks evaluate those facts for the host itself.
 
-Hosts whose flags and files differ only in their own name and address are asked for once.
+Hosts whose flags and files differ only in their own name and address are validated once.
 """
 
 from __future__ import annotations
@@ -48,15 +48,15 @@ from pawl.ports.artifacts import Artifacts
 from pawl.rules.checks import FlagComplaint
 
 SECONDS = 60.0
-"""A probe takes 0.2 s on an idle core."""
+"""The timeout for one flag validation, which takes 0.2 s on an idle core."""
 LONGEST = 1 << 20
-"""Bytes of its output that are kept; all its complaints are some hundred."""
+"""The number of bytes to keep of a probe's output. Its errors need only a few hundred."""
 SIGNING_KEY = "service-account-signing-key-file"
 _NOWHERE = "pawl-no-kubeconfig"
 
 
 class Question(msgspec.Struct, frozen=True, kw_only=True):
-    """A command line and the files that it needs, by the name that stands for them in it."""
+    """A component's flags, and the contents of the files that they refer to by path."""
 
     component: str
     flags: tuple[str, ...]
@@ -64,9 +64,13 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CachedOracle:
-    """`Oracle` over the artefact cache. `directory` is where its own directories are made (the
-    system's place for temporary files by default). `why_not` says why this machine cannot
-    confine a program; then none is asked."""
+    """Validates flags with binaries from the artifact cache. Implements the `Oracle` port.
+
+    Args:
+        directory: The parent of the temporary directories. Defaults to the system's.
+        why_not: Returns the reason why this machine cannot sandbox a binary, or "" if it can. No
+            binary is run without a sandbox.
+    """
 
     def __init__(
         self,
@@ -84,26 +88,26 @@ class CachedOracle:
     async def ask(
         self, readings: Sequence[Reading], component: str, version: str
     ) -> tuple[FlagComplaint, ...] | None:
-        wanted = Version.parse(version)
-        if wanted not in await self._artifacts.held(component):
+        target_version = Version.parse(version)
+        if target_version not in await self._artifacts.held(component):
             return None
         if reason := self._why_not():
             raise Unreachable(reason)
         try:
-            artifact = await self._artifacts.fetch(component, wanted)
+            artifact = await self._artifacts.fetch(component, target_version)
         except ArtifactError:
             return None
         binary = artifact.file(component).path
         readings = [upgraded(reading, version) for reading in readings]
-        alike: dict[str, list[Reading]] = {}
+        groups: dict[str, list[Reading]] = {}
         for reading in readings:
-            question = question_of(reading, component)
-            if question.flags:
+            probe_input = question_of(reading, component)
+            if probe_input.flags:
                 host = reading.use.host
-                key = likeness(question, host, self._address.get(host, ""))
-                alike.setdefault(key, []).append(reading)
-        answers = await asyncio.gather(
-            *(self._answer(binary, group[0], component) for group in alike.values())
+                key = likeness(probe_input, host, self._address.get(host, ""))
+                groups.setdefault(key, []).append(reading)
+        results = await asyncio.gather(
+            *(self._answer(binary, group[0], component) for group in groups.values())
         )
         return tuple(
             FlagComplaint(
@@ -113,9 +117,9 @@ class CachedOracle:
                 complaint,
                 blame(reading.use, component, complaint),
             )
-            for group, said in zip(alike.values(), answers, strict=True)
+            for group, errors in zip(groups.values(), results, strict=True)
             for reading in group
-            for complaint in said
+            for complaint in errors
         )
 
     async def _answer(self, binary: Path, reading: Reading, component: str) -> tuple[str, ...]:
@@ -126,18 +130,22 @@ class CachedOracle:
 
     async def _said(self, binary: Path, question: Question) -> tuple[str, ...]:
         async with self._slots:
-            with tempfile.TemporaryDirectory(prefix="pawl-ask-", dir=self._directory) as place:
-                laid = await asyncio.to_thread(laid_out, question, Path(place))
-                said = await _probe(binary, question.component, laid.flags, None, place)
-                if not said and question.component == "kube-scheduler" and question.files:
-                    said = await _probe(
-                        binary, question.component, laid.flags, flagcheck.SCHEDULER_CONFIG, place
+            with tempfile.TemporaryDirectory(prefix="pawl-ask-", dir=self._directory) as directory:
+                staged = await asyncio.to_thread(laid_out, question, Path(directory))
+                errors = await _probe(binary, question.component, staged.flags, None, directory)
+                if not errors and question.component == "kube-scheduler" and question.files:
+                    errors = await _probe(
+                        binary,
+                        question.component,
+                        staged.flags,
+                        flagcheck.SCHEDULER_CONFIG,
+                        directory,
                     )
-                return tuple(laid.as_the_host_says(s) for s in said)
+                return tuple(staged.as_the_host_says(s) for s in errors)
 
 
 def upgraded(reading: Reading, version: str) -> Reading:
-    """Return what a host has in use without the flags that its upgrade to `version` takes out."""
+    """Return a host's configuration without the flags that an upgrade to `version` removes."""
 
     def stays(flag: FlagUse) -> bool:
         gone = flag.path == kubeadm_flags.FILE and kubeadm_flags.takes_out(version, flag.name)
@@ -148,15 +156,16 @@ def upgraded(reading: Reading, version: str) -> Reading:
 
 
 def likeness(question: Question, name: str, address: str) -> str:
-    """Return a text that is equal for hosts that differ only in their name and address."""
+    """Return a key that is equal for hosts whose flags and files differ only in name and
+    address."""
     text = msgspec.json.encode(question).decode()
-    for own, word in ((address, "\0"), (name, "\1")):  # which no JSON holds as they are
+    for own, word in ((address, "\0"), (name, "\1")):  # JSON never contains these bytes unescaped
         text = re.sub(rf"(?<![\w.-]){re.escape(own)}(?![\w.-])", word, text) if own else text
     return text
 
 
 def question_of(reading: Reading, component: str) -> Question:
-    """Return the component's flags on this host and the configuration files that they name."""
+    """Return a component's flags on one host, with the configuration files that they refer to."""
     flags = tuple(f.flag for f in reading.use.of(component))
     roots = [
         value
@@ -173,7 +182,7 @@ def question_of(reading: Reading, component: str) -> Question:
 
 
 class Laid(msgspec.Struct, frozen=True):
-    """Flags that point to copies, and the path on the host that each copy stands for."""
+    """Flags rewritten to use local copies of files, and the original host path of each copy."""
 
     flags: list[str]
     copies: dict[str, str]
@@ -185,13 +194,13 @@ class Laid(msgspec.Struct, frozen=True):
 
 
 def laid_out(question: Question, place: Path) -> Laid:
-    """Write the files below `place`, numbered, and point the flags to them.
+    """Copy the configuration files into `place`, and rewrite the flags to use the copies.
 
-    No name that came from a host becomes part of a path. A directory's files keep their order,
-    because that is the order in which a kubelet reads them.
+    The copies have numeric names, so that no name from a host becomes part of a path. Files in a
+    drop-in directory keep their order, because the kubelet applies them in that order.
     """
     place.chmod(0o700)
-    laid = Laid([], {str(place / "made"): "its certificates"})
+    staged = Laid([], {str(place / "made"): "its certificates"})
     for number, flag in enumerate(question.flags):
         name, _, value = flag.partition("=")
         bare = name.lstrip("-").replace("_", "-")
@@ -201,28 +210,28 @@ def laid_out(question: Question, place: Path) -> Laid:
             _write(copy, _throw_away_key())
         elif bare == "config-dir" and (inside := _below(question.files, value)):
             copy.mkdir(mode=0o700)
-            for one, path in enumerate(inside):
-                _write(copy / f"{one:04}.conf", question.files[path])
-                laid.copies[str(copy / f"{one:04}.conf")] = path
+            for index, path in enumerate(inside):
+                _write(copy / f"{index:04}.conf", question.files[path])
+                staged.copies[str(copy / f"{index:04}.conf")] = path
         elif bare in FILES and value in question.files:
             data = question.files[value]
             _write(copy, _blind(data, place) if question.component == "kube-scheduler" else data)
         elif bare == "cert-dir":
             continue
         else:
-            laid.flags.append(flag)
+            staged.flags.append(flag)
             continue
-        laid.copies[str(copy)] = value
-        laid.flags.append(f"{name}={copy}")
+        staged.copies[str(copy)] = value
+        staged.flags.append(f"{name}={copy}")
     if question.component in CONTROL_PLANE:
-        laid.flags.append(f"--cert-dir={place}/made")
+        staged.flags.append(f"--cert-dir={place}/made")
     if question.component == "kube-apiserver" and not any(
-        f.startswith("--advertise-address=") for f in laid.flags
+        f.startswith("--advertise-address=") for f in staged.flags
     ):
-        # It would look for an address of this machine, which may have none to offer.
-        laid.flags.append("--advertise-address=198.18.0.1")
+        # The API server would otherwise look for a local address, and this machine may have none.
+        staged.flags.append("--advertise-address=198.18.0.1")
     confine.give(str(place))
-    return laid
+    return staged
 
 
 def _below(files: Iterable[str], directory: str) -> list[str]:
@@ -236,7 +245,7 @@ def _write(path: Path, data: bytes) -> None:
 
 
 def _blind(data: bytes, place: Path) -> bytes:
-    """Return a scheduler's configuration with a missing kubeconfig, so that it reaches nobody."""
+    """Point a scheduler configuration at a nonexistent kubeconfig, so that it cannot connect."""
     try:
         read = [document for _, document in documents(data)]
     except Unparsable:
@@ -270,13 +279,13 @@ async def _probe(
             cwd=place,
             start_new_session=True,
         )
-    except (OSError, ValueError) as error:  # too many flags, or one that holds a NUL
-        raise Unreachable(f"it cannot be started with these flags: {error}") from error
+    except (OSError, ValueError) as error:  # too many flags, or a flag that contains NUL
+        raise Unreachable(f"the binary cannot be started with these flags: {error}") from error
     try:
         async with asyncio.timeout(SECONDS):
             out = await _output(process)
     except TimeoutError:
-        raise Unreachable(f"it gave no answer within {SECONDS:g} s") from None
+        raise Unreachable(f"the binary did not exit within {SECONDS:g} s") from None
     finally:
         if process.returncode is None:
             process.kill()
@@ -285,12 +294,12 @@ async def _probe(
     text = out.decode("utf-8", "replace")
     if process.returncode == confine.REFUSED and confine.SAYS in text:
         raise Unreachable(text.strip())
-    said = flagcheck.complaints(component, flags, process.returncode or 0, text, probe)
-    return tuple(rest for s in said if (rest := flagcheck.wherever_asked(s)))
+    errors = flagcheck.complaints(component, flags, process.returncode or 0, text, probe)
+    return tuple(rest for s in errors if (rest := flagcheck.wherever_asked(s)))
 
 
 async def _output(process: asyncio.subprocess.Process) -> bytes:
-    """Return what the process prints until it ends, cut off after `LONGEST` bytes."""
+    """Wait for a process to exit and return its output, truncated to `LONGEST` bytes."""
     assert process.stdout is not None
     kept = bytearray()
     while chunk := await process.stdout.read(1 << 16):

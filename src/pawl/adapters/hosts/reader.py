@@ -1,4 +1,4 @@
-"""What a host says of itself, by one remote command per poll."""
+"""Collect a host's facts with one remote command per poll."""
 
 from __future__ import annotations
 
@@ -45,24 +45,24 @@ _STATES: dict[str, ProcessState] = {
     "deactivating": "stopping",
     "failed": "failed",
 }
-"""By a unit's ActiveState; any other is down."""
+"""The process state for each systemd ActiveState. Any other value means "down"."""
 _OF_PODS = ("tasks", "containers", "in-use", "images")
-"""What facts.sh tells of static pods; all but the first only where that may have changed."""
+"""The keys of the static pod lines from facts.sh. All but the first are omitted if unchanged."""
 MOST = 4 << 20
-"""Bytes of a host's facts, of which a control plane's list of images is the longest."""
+"""The size limit of a host's facts. The image list of a control plane node is the largest part."""
 DISKS = ("/", "/var/lib/kubelet", "/var/lib/containerd", "/var/lib/containers")
 
 
 def components_of(roles: Sequence[Role]) -> tuple[str, ...]:
-    """Return what may run on a host with these roles.
+    """Return the components that can run on a host with the given roles.
 
-    Only that is read, because each file looked at costs the host a few processes.
+    Only these components are inspected, because each file check starts a few processes on the host.
     """
     return tuple(dict.fromkeys(c for role in roles for c in _BY_ROLE[role]))
 
 
 class HostReader:
-    """Reads `Host` facts. `clock` gives local seconds since the epoch."""
+    """Reads `Host` facts over SSH. `clock` returns the local Unix time."""
 
     def __init__(
         self,
@@ -79,26 +79,26 @@ class HostReader:
         self._timeout = timeout
         self._clock = clock
         self._pods: dict[str, dict[str, str]] = {}
-        """By host: the last of each line in `_OF_PODS`."""
+        """The most recent value of each `_OF_PODS` line, by host."""
 
     async def read(self, host: HostConfig, known: Host | None = None) -> Host:
         """Read a host's facts.
 
         Args:
-            known: An earlier reading. Until the host reboots, its slowly changing facts (disk
-                space, certificates and other startup inputs) are reused, because they are most of
-                the work. If a file was missing, everything is read again: a new machine receives
-                its files one by one.
+            known: The result of an earlier poll. Until the host reboots, its slowly changing facts
+                (disk space, certificates and other startup inputs) are reused, because they are the
+                most expensive to collect. If a file was missing, everything is read again, because
+                a new machine receives its files one by one.
 
         Raises:
-            Unreachable: The host did not answer.
+            Unreachable: The host did not respond.
         """
         complete = known is not None and not known.missing and all(known.asks.values())
         brief = known is not None and known.reachable and complete
         settings = known.of("etcd").settings if known and brief else None
         if "etcd" in host.roles and not brief:
             settings = await self._etcd.read(host.name, self._layout)
-        ran, before, answered = await self._connections.ask_timed(
+        result, before, responded_at = await self._connections.ask_timed(
             host.name,
             ["/bin/sh", "-s", "--", *self._arguments(host, brief, settings)],
             timeout=self._timeout,
@@ -106,20 +106,20 @@ class HostReader:
             clock=self._clock,
             most=MOST,
         )
-        if not ran.out.rstrip().endswith("\nend"):
+        if not result.out.rstrip().endswith("\nend"):
             raise Unreachable(
-                f"{host.name} {INSPECTION_FAILED} (exit status {ran.code}): {ran.said[-300:]}"
+                f"{host.name} {INSPECTION_FAILED} (exit status {result.code}): {result.said[-300:]}"
             )
-        out = self._with_pods(host.name, ran.out)
-        with answer_of(host.name):  # in a thread: however long it takes, the Lease is renewed
-            told = await asyncio.to_thread(parse, host, out, self._layout, before, answered)
-        told = _with_etcd_settings(told, settings)
+        out = self._with_pods(host.name, result.out)
+        with answer_of(host.name):  # parse in a thread, so that Lease renewal is never blocked
+            current = await asyncio.to_thread(parse, host, out, self._layout, before, responded_at)
+        current = _with_etcd_settings(current, settings)
         if known is None or not brief:
-            return await inspection.read(self._connections, told, self._layout, self._timeout)
-        if told.boot_id != known.boot_id or _etcd_changed(known, told):
+            return await inspection.read(self._connections, current, self._layout, self._timeout)
+        if current.boot_id != known.boot_id or _etcd_changed(known, current):
             return await self.read(host)
         return msgspec.structs.replace(
-            told,
+            current,
             processor=known.processor,
             certificates=known.certificates,
             asks=known.asks,
@@ -132,7 +132,8 @@ class HostReader:
         )
 
     def _with_pods(self, host: str, out: str) -> str:
-        """Return what a host told, with what it did not tell again of its static pods."""
+        """Return the output of facts.sh, with omitted static pod lines restored from earlier
+        polls."""
         single = dict(line.split("\t", 1) for line in out.splitlines() if line.count("\t") == 1)
         if "tasks" not in single:
             return out
@@ -172,11 +173,11 @@ def _etcd_changed(before: Host, after: Host) -> bool:
 
 
 def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after: float) -> Host:
-    """Return the script's lines as facts.
+    """Parse the output of facts.sh into `Host` facts.
 
-    `before` and `after` enclose the moment at which the remote clock was read.
+    `before` and `after` are the local Unix times between which the host's clock was read.
     """
-    told: dict[str, dict[str, Any]] = defaultdict(dict)
+    fields: dict[str, dict[str, Any]] = defaultdict(dict)
     recorded: dict[tuple[str, str], list[str]] = {}
     stamps: dict[str, str] = {}
     files: dict[str, list[str]] = {}
@@ -186,13 +187,13 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
     stopped: set[str] = set()
     placed: dict[str, float] = {}
     executables: dict[str, str] = {}
-    programs: dict[str, tuple[str, str]] = {}
+    binaries: dict[str, tuple[str, str]] = {}
     component_of = {unit: c for c in COMPONENTS if (unit := layout.unit_of(c))}
     for line in out.splitlines():
         key, *values = line.split("\t")
         match key, values:
             case "current", [directory, version]:
-                told[posixpath.basename(directory)]["chosen"] = version
+                fields[posixpath.basename(directory)]["chosen"] = version
             case "staged", [component, version]:
                 recorded[component, version] = []
             case "sums", [component, version, *text]:
@@ -205,8 +206,8 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 disk_free[path] = size
             case "placed", [component, changed]:
                 placed[component] = float(_whole(changed) or 0)
-            case "program", [component, path, said] if layout.program_of(component):
-                programs[component] = path, reported(said.rpartition(" ")[2]) or ""
+            case "program", [component, path, version_output] if layout.program_of(component):
+                binaries[component] = path, reported(version_output.rpartition(" ")[2]) or ""
             case "missing-tool", [tool]:
                 missing_tools.append(one_line(tool))
             case "stopped", [component]:
@@ -214,7 +215,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
             case "unit", [unit, active, restarts, since, executable] if unit in component_of:
                 component = component_of[unit]
                 executables[component] = executable
-                told[component] |= {
+                fields[component] |= {
                     "runs": running_version(layout, component, executable),
                     "state": _STATES.get(active, "down"),
                     "restarts": _whole(restarts) or 0,
@@ -226,7 +227,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
                 single[key] = value
     for (component, version), record in sorted(recorded.items()):
         directory = posixpath.join(layout.root, component, version)
-        ready = told[component].setdefault("ready", {})
+        ready = fields[component].setdefault("ready", {})
         ready[version] = still_as_compared(directory, record, stamps)
     seen = pods.Seen(
         single.get("containers", ""),
@@ -236,21 +237,21 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
     for component, lines in files.items():
         content = "\n".join(lines)
         if layout.is_pod(component):
-            told[component] |= pods.facts_of(component, host.node_name, content, placed, seen)
-            told[component]["by_pawl"] = component in stopped and component not in placed
+            fields[component] |= pods.facts_of(component, host.node_name, content, placed, seen)
+            fields[component]["by_pawl"] = component in stopped and component not in placed
         else:
             variable = layout.variable_of(component)
-            told[component]["flags"] = flagsfile.parse(content, variable)
+            fields[component]["flags"] = flagsfile.parse(content, variable)
             if flagsfile.apart(variable):
-                told[component]["by_environment"] = True
-    for component, (path, version) in programs.items():
+                fields[component]["by_environment"] = True
+    for component, (path, version) in binaries.items():
         runs = version if executables.get(component) == path else ""
-        told[component] |= {"chosen": version, "runs": runs}
-    if "kubelet-package" in single and "kubelet" in told and "kubelet" not in programs:
+        fields[component] |= {"chosen": version, "runs": runs}
+    if "kubelet-package" in single and "kubelet" in fields and "kubelet" not in binaries:
         version = reported(single["kubelet-package"].partition("-")[0]) or ""
-        program = executables.get("kubelet", "")
-        same = program != "" and not program.endswith(" (deleted)")
-        told["kubelet"] |= {"chosen": version, "runs": version if same else ""}
+        running_binary = executables.get("kubelet", "")
+        same = running_binary != "" and not running_binary.endswith(" (deleted)")
+        fields["kubelet"] |= {"chosen": version, "runs": version if same else ""}
     clock = single.get("clock", "")
     return Host(
         name=host.name,
@@ -263,7 +264,7 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
         hostname=one_line(single.get("hostname", "")),
         epoch=_whole(single.get("epoch", "")) or 0,
         installed=tuple(
-            Installed(component=c, **told[c]) for c in (*COMPONENTS, "kubectl") if c in told
+            Installed(component=c, **fields[c]) for c in (*COMPONENTS, "kubectl") if c in fields
         ),
         disk_free=disk_free,
         etcd_data=single.get("etcd-data"),
@@ -277,13 +278,15 @@ def parse(host: HostConfig, out: str, layout: LayoutConfig, before: float, after
 
 
 def _whole(text: str) -> int | None:
-    """Return the number that a host reports; None if it is none or exceeds 64 bits."""
+    """Parse a non-negative integer from a host; return None if it is invalid or exceeds 64 bits."""
     return int(text) if text.isascii() and text.isdigit() and len(text) < 20 else None
 
 
 def _moment(told: str) -> float:
-    """Return the Unix time of "Thu 1970-01-01 00:00:07 UTC", as every systemd prints it; 0 for what
-    is none. Those before 251 (Ubuntu 22.04, RHEL 8) cannot print it as a number."""
+    """Convert a systemd timestamp ("Thu 1970-01-01 00:00:07 UTC") to Unix time; 0 if invalid.
+
+    systemd before version 251 (Ubuntu 22.04, RHEL 8) cannot print timestamps as numbers.
+    """
     try:
         return datetime.fromisoformat(told[4:].replace(" UTC", "+00:00")).timestamp()
     except ValueError:
@@ -291,21 +294,26 @@ def _moment(told: str) -> float:
 
 
 def still_as_compared(directory: str, record: Sequence[str], stamps: Mapping[str, str]) -> Sums:
-    """Return the checksums that the host has on record if no file has changed since; else {}.
+    """Return the checksums recorded on a host, or {} if any file changed after verification.
 
-    `stamps`: size and time of change of each file, by path.
+    Args:
+        record: The lines of the directory's .sums file, which guard.sh writes.
+        stamps: The current size and ctime of each file, by path.
     """
-    sums = hashing.parsed("\n".join(record))
-    then = dict(line.split("\t", 1) for line in record if "\t" in line)
-    same = all(name in then and stamps.get(f"{directory}/{name}") == then[name] for name in sums)
-    return sums if same else {}
+    checksums = hashing.parsed("\n".join(record))
+    recorded_stamps = dict(line.split("\t", 1) for line in record if "\t" in line)
+    same = all(
+        name in recorded_stamps and stamps.get(f"{directory}/{name}") == recorded_stamps[name]
+        for name in checksums
+    )
+    return checksums if same else {}
 
 
 def running_version(layout: LayoutConfig, component: str, executable: str) -> str:
-    """Return the version directory that the running process was started from.
+    """Return the version of a running process, based on the directory of its executable.
 
-    That is what runs, not what the `current` link would start next. "" if the process runs from
-    elsewhere or does not run.
+    This can differ from the version that the `current` link points to. Returns "" if the process is
+    not running or was started from another directory.
     """
     executable = executable.removesuffix(" (deleted)")
     prefix = posixpath.join(layout.root, component) + "/"
@@ -315,9 +323,10 @@ def running_version(layout: LayoutConfig, component: str, executable: str) -> st
 
 
 def _offset(clock: str, before: float, after: float) -> float | None:
-    """Remote minus local clock in seconds, exact to half of `after - before`.
+    """Return the host's clock minus the local clock, in seconds; None if the value is invalid.
 
-    An offset smaller than that uncertainty is told as 0: it cannot be told from the network.
+    The uncertainty is half of `after - before`. A smaller offset is returned as 0, because it
+    cannot be distinguished from network latency.
     """
     try:
         remote = float(clock)

@@ -1,9 +1,9 @@
-"""The `Hosts` port over SSH: what is the same for every host, however components run there.
+"""The `Hosts` port over SSH, with the operations that do not depend on how components run.
 
-Everything that changes a host runs behind the guard, also what other adapters do here (`Units`).
-The guard is a static script, installed once per host under a name that holds its checksum, so an
-older pawl and a newer one never run each other's. It keeps the epoch file and takes one lock, so
-that the comparison of the epoch and the effect are one (see guard.sh).
+Changes to a host go through the guard, including those from other adapters such as `Units`. The
+guard is a static script that is installed once per host. Its file name includes its checksum, so
+different pawl versions never run each other's guard. It maintains the fencing epoch and holds a
+lock, which makes the epoch check and the change atomic (see guard.sh).
 """
 
 from __future__ import annotations
@@ -38,15 +38,18 @@ mkdir -p -- "$(dirname -- "$1")"
 cat >"$1.$$"
 if [ "$(sha256sum <"$1.$$" | cut -d' ' -f1)" != "$2" ]; then
 	rm -f -- "$1.$$"
-	echo "it did not arrive as a whole" >&2
+	echo "the upload was incomplete" >&2
 	exit 75
 fi
 sync -- "$1.$$" 2>/dev/null || sync
 mv -f -- "$1.$$" "$1"
 sync -- "$(dirname -- "$1")" 2>/dev/null || sync
 """
-"""Half a guard would let everything pass: a shell that finds its script at an end says 0. So what
-arrived is compared, and on disk before it has its name. One that lies there is compared too."""
+"""A script that installs the guard script atomically and verifies its checksum.
+
+A truncated guard would exit with status 0 and appear to succeed. The upload is therefore verified
+and synced to disk before it is renamed. An existing copy is verified too.
+"""
 _FIND_ETCDUTL = """\
 for file in "$1"/current/etcdutl "$1"/*/etcdutl "$1"/current/etcdctl "$1"/*/etcdctl; do
 	[ -x "$file" ] || continue
@@ -59,9 +62,9 @@ RECEIVE = f"""\
 umask 077
 write "$1"
 """
-"""What arrives is readable by root alone: a snapshot holds every Secret of the cluster."""
+"""A script that saves an upload as readable only by root, because snapshots contain Secrets."""
 CONNECTED = """\
-command -v ss >/dev/null || { echo "ss is not installed there" >&2; exit 78; }
+command -v ss >/dev/null || { echo "ss is not installed on the host" >&2; exit 78; }
 i=0
 while [ "$i" -lt "$2" ]; do
 	ss -Htn state connected "( sport = :$1 )"
@@ -85,35 +88,38 @@ me=$(id -u)
 for pid in $(sed -n 's/^[0-9]*: POSIX .* WRITE \\([0-9]*\\) .*/\\1/p' /proc/locks); do
 	[ "/proc/$pid/root" -ef / ] && grep -q "^Uid:.$me[^0-9]" "/proc/$pid/status" || continue
 	! ls -l "/proc/$pid/fd" | grep -Eq '/(dpkg/lock(-frontend)?|\\.rpm\\.lock)$' ||
-		cat "/proc/$pid/comm" || : # it has ended
+		cat "/proc/$pid/comm" || : # the process has exited
 done 2>/dev/null
 """
-"""dpkg and rpm lock these files for as long as they install, and so do apt and dnf for them. Those
-that work in a container have another root directory, and are in nobody's way. Who is not root may
-lock a file of his own that is called so."""
+"""A script that prints the names of the processes that hold the dpkg or rpm lock.
+
+dpkg, rpm, apt and dnf hold these locks while they install packages. Processes in containers are
+ignored, because they have a different root directory. Processes of other users are ignored, because
+any user can lock their own file with the same name.
+"""
 LISTINGS = 20
-"""Of sockets, a tenth of a second apart."""
+"""The number of times to list a host's TCP connections, at intervals of 0.1 s."""
 _PEER = re.compile(r"^[0-9a-fA-F.:%\w]{3,64}:\d{1,5}$", re.MULTILINE)
 _ASK = """\
-command -v socat >/dev/null || { echo "socat is not installed there" >&2; exit 78; }
-socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || { echo "nobody listens there" >&2; exit 69; }
+command -v socat >/dev/null || { echo "socat is not installed on the host" >&2; exit 78; }
+socat -t 5 - "UNIX-CONNECT:$1" 2>/dev/null || { echo "nothing is listening" >&2; exit 69; }
 """
 _READ = '[ ! -e "$1" ] || cat -- "$1"'
 _LEFT = re.compile(r"^(stopped|drained) ([\w.:@-]+) (\d{1,10}) ?([\w.+-]*)$", re.MULTILINE)
 _UPTIME = re.compile(r"(\d{1,12}\.\d\d) ")
 _EPOCH = re.compile(r"\d{1,10}\n")
-"""As guard.sh prints them; a host may say anything."""
+"""Strict patterns for the output of guard.sh, because output from a host is not trusted."""
 EXIT_SILENT, EXIT_AGAIN, EXIT_LATE, EXIT_FENCED = 69, 75, 76, 77
 SLOWEST = 4.0
-"""How many times `timeouts.check_ttl` an order may take to a host where earlier ones came late."""
+"""The maximum factor by which `timeouts.check_ttl` is extended for a host with high latency."""
 
 
 class SocketSilent(Unreachable):
-    """Nobody answers at a local socket of the host, though the host itself does."""
+    """The host is reachable, but nothing is listening on the requested Unix socket."""
 
 
 class SshHosts:
-    """`Hosts` over SSH connections that the reader shares."""
+    """Implements the `Hosts` port over SSH connections that are shared with `HostReader`."""
 
     def __init__(
         self,
@@ -125,8 +131,13 @@ class SshHosts:
         restores: str = RESTORES,
         pod_logs: str = "/var/log/pods",
     ) -> None:
-        """`call_seconds` is the least deadline of a short command; a snapshot is restored in a
-        directory whose path begins with `restores`. The kubelet stores logs in `pod_logs`."""
+        """Create the adapter.
+
+        Args:
+            call_seconds: The minimum timeout for short commands.
+            restores: The path prefix of the temporary directories for test restores of snapshots.
+            pod_logs: The directory in which the kubelet stores container logs.
+        """
         self._pod_logs = pod_logs
         self.connections = connections
         self._layout = layout
@@ -135,9 +146,9 @@ class SshHosts:
         name = f"guard-{self._digest[:12]}"
         self._guard = posixpath.join(posixpath.dirname(layout.epoch), name)
         self._installed: set[str] = set()
-        """Hosts whose guard was compared by this process."""
+        """The hosts on which this process has verified the guard script."""
         self._fresh: dict[str, float] = {}
-        """Seconds within which an order must come, where `check_ttl` was too short for the link."""
+        """The extended `check_ttl` in seconds for each host where a command arrived too late."""
         self.call_seconds = max(call_seconds, 2 * timeouts.read)
         self._restores = restores
 
@@ -153,23 +164,29 @@ class SshHosts:
         timeout: float | None = None,
         since: float | None = None,
     ) -> str:
-        """Run one verb of the guard and return its output. `since` as in `Runtime.stop`.
+        """Run a subcommand of the guard script on a host, and return its output.
 
-        Raises `Fenced`, `Temporary` (somebody else's lock or edit), `StepFailed`, `Unreachable`.
+        See `Runtime.stop` for the meaning of `since`.
+
+        Raises:
+            Fenced: A newer pawl process has taken over the host.
+            Temporary: Another process holds the lock or has modified the file.
+            StepFailed: The subcommand failed.
+            Unreachable: The host did not respond.
         """
         deadline = timeout or self.call_seconds
         if host not in self._installed:
             await self._install(host)
-        fresh = self._fresh.get(host, self._timeouts.check_ttl)
-        window = None if since is None else (since, since + fresh)
+        ttl = self._fresh.get(host, self._timeouts.check_ttl)
+        window = None if since is None else (since, since + ttl)
         argv = self._argv(epoch, deadline, verb, *args, window=window)
-        ran = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
-        if ran.code in (2, 127) and self._guard in ran.err:  # the shell: no such file
+        result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
+        if result.code in (2, 127) and self._guard in result.err:  # the guard script is missing
             await self._install(host)
-            ran = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
-        if ran.code == EXIT_LATE:
-            self._fresh[host] = min(2 * fresh, SLOWEST * self._timeouts.check_ttl)
-        return self._judge(host, verb, ran)
+            result = await self.connections.run(host, argv, timeout=deadline, stdin=stdin)
+        if result.code == EXIT_LATE:
+            self._fresh[host] = min(2 * ttl, SLOWEST * self._timeouts.check_ttl)
+        return self._judge(host, verb, result)
 
     def _argv(
         self,
@@ -179,49 +196,50 @@ class SshHosts:
         *args: str,
         window: tuple[float, float] | None = None,
     ) -> list[str]:
-        waits, when = int(deadline / 2), ""
+        lock_seconds, when = int(deadline / 2), ""
         if window is not None:
             begin, end = window
-            waits = min(waits, math.ceil(end - begin))
+            lock_seconds = min(lock_seconds, math.ceil(end - begin))
             when = f"{round(begin * 100)}-{round(end * 100)}"
-        script = ["/bin/sh", self._guard, self._layout.epoch, str(epoch), str(waits), when]
+        script = ["/bin/sh", self._guard, self._layout.epoch, str(epoch), str(lock_seconds), when]
         return [*script, verb, *args]
 
     def _judge(self, host: str, verb: str, ran: Ran) -> str:
-        why = ran.said or f"exit code {ran.code}"
+        reason = ran.said or f"exit code {ran.code}"
         if ran.code == 0:
             return ran.out
         if ran.code == EXIT_FENCED:
             raise Fenced(
-                f"{host} refuses {verb}: {why}; a newer pawl process has this "
-                "cluster, this one must stop",
+                f"{host} refused {verb}: {reason}; a newer pawl process has taken over this "
+                "cluster, so this process must stop",
                 host=host,
                 epoch=int(ran.out) if _EPOCH.fullmatch(ran.out) else 0,
                 file=self._layout.epoch,
             )
         if ran.code in (EXIT_AGAIN, EXIT_LATE):
             kind = Outdated if ran.code == EXIT_LATE else Temporary
-            raise kind(f"{host} has not done `{verb}` yet: {why}.", delay=1.0)
+            raise kind(f"{host} has not run `{verb}` yet: {reason}.", delay=1.0)
         if ran.code == EXIT_SILENT:
-            raise SocketSilent(why)
-        raise StepFailed(f"{host} could not {verb}: {why}")
+            raise SocketSilent(reason)
+        raise StepFailed(f"`{verb}` failed on {host}: {reason}")
 
     async def _install(self, host: str) -> None:
         argv = ["/bin/sh", "-c", INSTALL, "sh", self._guard, self._digest]
-        ran = await self.connections.run(host, argv, timeout=self.call_seconds, stdin=GUARD)
-        if ran.code != 0:
+        result = await self.connections.run(host, argv, timeout=self.call_seconds, stdin=GUARD)
+        if result.code != 0:
             raise StepFailed(
-                f"pawl's guard could not be installed as {self._guard} on {host}: "
-                f"{ran.said}; may root write there (`layout.epoch`)?"
+                f"cannot install pawl's guard script as {self._guard} on {host}: "
+                f"{result.said}; check that root can write to that directory (`layout.epoch`)"
             )
         self._installed.add(host)
 
     # -- verbs -------------------------------------------------------------------------------
 
     async def claim(self, host: str, epoch: int) -> tuple[Left, ...]:
-        told = _LEFT.findall(await self.guarded(host, epoch, "claim"))
+        rows = _LEFT.findall(await self.guarded(host, epoch, "claim"))
         return tuple(
-            Left(what=what, name=name, epoch=int(by), version=ran) for what, name, by, ran in told
+            Left(what=kind, name=name, epoch=int(owner), version=version)
+            for kind, name, owner, version in rows
         )
 
     async def record_plan(self, host: str, digest: str, status: PlanStatus, epoch: int) -> None:
@@ -234,15 +252,17 @@ class SshHosts:
 
     async def listens(self, host: str, port: int) -> bool | None:
         argv = ["ss", "-Hltn", "sport", "=", f":{port}"]
-        ran = await self.connections.ask(host, argv, timeout=self.call_seconds)
-        return bool(ran.out.strip()) if ran.code == 0 else None
+        result = await self.connections.ask(host, argv, timeout=self.call_seconds)
+        return bool(result.out.strip()) if result.code == 0 else None
 
     async def uptime(self, host: str) -> float:
-        ran = await self.connections.ask(host, ["cat", "/proc/uptime"], timeout=self.call_seconds)
-        told = _UPTIME.match(ran.out)
-        if told is None:
-            raise Unreachable(f"{host} does not tell its uptime: {ran.said}")
-        return float(told[1])
+        result = await self.connections.ask(
+            host, ["cat", "/proc/uptime"], timeout=self.call_seconds
+        )
+        match = _UPTIME.match(result.out)
+        if match is None:
+            raise Unreachable(f"cannot read the uptime of {host}: {result.said}")
+        return float(match[1])
 
     async def component_log(self, host: str, component: str) -> str:
         if self._layout.is_pod(component):
@@ -254,8 +274,8 @@ class SshHosts:
         return (await self.connections.ask(host, argv, timeout=self.call_seconds)).out
 
     async def installing(self, host: str) -> str:
-        told = await self.ask(host, ["/bin/sh", "-c", INSTALLING])
-        return line(told.partition("\n")[0])
+        output = await self.ask(host, ["/bin/sh", "-c", INSTALLING])
+        return line(output.partition("\n")[0])
 
     async def restore_snapshot(
         self,
@@ -267,8 +287,8 @@ class SshHosts:
     ) -> str:
         await self.guarded(host, epoch, "sweep", self._restores)
         tool = ["env", "ETCDCTL_API=3", await self._snapshot_tool(host, tools)]
-        made = await self.run(host, ["mktemp", "-d", f"{self._restores}XXXXXXXX"])
-        directory = made.strip()
+        created = await self.run(host, ["mktemp", "-d", f"{self._restores}XXXXXXXX"])
+        directory = created.strip()
         file = posixpath.join(directory, "snapshot.db")
         try:
             await self.send(host, snapshot, file)
@@ -279,19 +299,19 @@ class SshHosts:
                 seconds=self._timeouts.stage,
             )
             database = posixpath.join(restored, "member", "snap", "db")
-            said = await self.run(
+            output = await self.run(
                 host,
                 [*tool, "snapshot", "status", database, "-w", "json"],
                 seconds=self._timeouts.stage,
             )
         finally:
-            with anyio.CancelScope(shield=True):  # also when pawl is told to stop at once
+            with anyio.CancelScope(shield=True):  # clean up even on cancellation
                 await self.guarded(host, epoch, "remove", directory)
-        status = json.loads(said)
+        status = json.loads(output)
         revision, keys = int(status["revision"]), int(status["totalKey"])
         if revision < expected_revision or keys == 0:
             raise StepFailed(
-                f"the snapshot restored on {host} holds {keys} keys at revision {revision}, "
+                f"the snapshot restored on {host} contains {keys} keys at revision {revision}, "
                 f"but revision {expected_revision} was expected; take a new snapshot"
             )
         return f"Restored on {host}: {keys} keys at revision {revision}"
@@ -313,75 +333,84 @@ class SshHosts:
     async def put_on_record(
         self, host: str, epoch: int, state: str, server: str, since: float | None = None
     ) -> None:
-        """Keep on the host that its server was drained ("drain") in a cloud's load balancer, or is
-        in use again ("ready"); any other state compares the epoch alone."""
+        """Record on a host whether its backend is drained in a cloud load balancer.
+
+        `state` is "drain" or "ready". Any other state only checks the fencing epoch.
+        """
         await self.guarded(host, epoch, "balancer", state, server, since=since)
 
     async def connected(self, host: str, port: int) -> frozenset[str]:
-        """Return who is connected to a port there, as ADDRESS:PORT, but the host itself and who
-        asks. It takes some seconds, in which the sockets are listed often: most connections that
-        come and go meanwhile are seen."""
-        asks = await self.connections.own_address(host, self.call_seconds)
-        argv = ["/bin/sh", "-c", CONNECTED, "sh", str(port), str(LISTINGS), asks]
+        """Return the clients that are connected to a TCP port on a host, as ADDRESS:PORT.
+
+        Connections from the host itself and from pawl are excluded. The sockets are sampled
+        repeatedly for a few seconds, which also detects most short-lived connections.
+        """
+        local_address = await self.connections.own_address(host, self.call_seconds)
+        argv = ["/bin/sh", "-c", CONNECTED, "sh", str(port), str(LISTINGS), local_address]
         out = await self.run(host, argv, seconds=self.call_seconds + LISTINGS)
         return frozenset(_PEER.findall(out))
 
     # -- commands, sockets and files, for other adapters -------------------------------------
 
     async def run(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
-        """Run a command that needs no guard; return what it prints, or raise `StepFailed`."""
-        ran = await self.connections.run(host, argv, timeout=seconds or self.call_seconds)
-        return _printed(host, argv, ran)
+        """Run a command on a host without the guard; return its stdout or raise `StepFailed`."""
+        result = await self.connections.run(host, argv, timeout=seconds or self.call_seconds)
+        return _printed(host, argv, result)
 
     async def ask(self, host: str, argv: Sequence[str], *, seconds: float = 0.0) -> str:
-        """As `run`, for a command that only reads (`Connections.ask`)."""
-        ran = await self.connections.ask(host, argv, timeout=seconds or self.call_seconds)
-        return _printed(host, argv, ran)
+        """Run a read-only command in the persistent shell; return stdout or raise `StepFailed`."""
+        result = await self.connections.ask(host, argv, timeout=seconds or self.call_seconds)
+        return _printed(host, argv, result)
 
     async def send(self, host: str, local: Path, remote: str) -> None:
-        """Write a file of this machine to a new path there, for root alone to read."""
+        """Upload a local file to a new path on a host, readable only by root."""
         try:
             with local.open("rb") as file:
                 argv = ["/bin/sh", "-c", RECEIVE, "sh", remote]
-                ran = await self.connections.run(
+                result = await self.connections.run(
                     host, argv, timeout=self._timeouts.stage, stdin=file
                 )
         except OSError as error:
             raise StepFailed(f"{local} on this machine cannot be read: {error.strerror}") from error
-        if ran.code != 0:
+        if result.code != 0:
             raise StepFailed(
-                f"the upload of {local.name} to {remote} on {host} failed: {ran.said}; is "
-                "there space?"
+                f"the upload of {local.name} to {remote} on {host} failed: {result.said}; check "
+                "the free disk space"
             )
 
     async def ask_socket(self, host: str, socket: str, question: str, timeout: float) -> str:
-        """Send a read-only question to a unix socket on the host; return the answer."""
+        """Send a read-only query to a Unix socket on a host, and return the response."""
         argv = ["/bin/sh", "-c", _ASK, "sh", socket]
-        ran = await self.connections.ask(host, argv, timeout=timeout, stdin=f"{question}\n")
-        return self._judge(host, f"ask {socket}", ran)
+        result = await self.connections.ask(host, argv, timeout=timeout, stdin=f"{question}\n")
+        return self._judge(host, f"query {socket}", result)
 
     async def read_file(self, host: str, path: str) -> str | None:
-        """Return the file's text, None if there is no file. Raises `StepFailed` where it cannot be
-        read, or could not be written back as it was."""
+        """Return the text of a file on a host, or None if the file does not exist.
+
+        Raises:
+            StepFailed: The file cannot be read, or is not UTF-8 and could not be written back
+                intact.
+        """
         argv = ["/bin/sh", "-c", _READ, "sh", path]
-        ran = await self.connections.ask(host, argv, timeout=self.call_seconds)
-        if ran.code != 0:
-            raise StepFailed(f"{path} on {host} cannot be read: {ran.said}")
-        if not ran.out:
+        result = await self.connections.ask(host, argv, timeout=self.call_seconds)
+        if result.code != 0:
+            raise StepFailed(f"{path} on {host} cannot be read: {result.said}")
+        if not result.out:
             exists = await self.connections.ask(
                 host, ["test", "-e", path], timeout=self.call_seconds
             )
             return "" if exists.code == 0 else None
-        if "\ufffd" in ran.out:
+        if "\ufffd" in result.out:
             raise StepFailed(
-                f"{path} on {host} is not in UTF-8, so pawl would damage it: convert it."
+                f"{path} on {host} is not valid UTF-8, so editing it would corrupt it. Convert "
+                "the file to UTF-8."
             )
-        return ran.out
+        return result.out
 
     async def write_file(
         self, host: str, path: str, before: str | None, after: str, epoch: int
     ) -> None:
-        """Replace the file atomically if it still holds `before`; else raises `Temporary`."""
+        """Replace a file on a host atomically; raise `Temporary` if its content is not `before`."""
         old = "absent" if before is None else hashlib.sha256(before.encode()).hexdigest()
         new = hashlib.sha256(after.encode()).hexdigest()
         await self.guarded(host, epoch, "write", path, old, new, stdin=after)

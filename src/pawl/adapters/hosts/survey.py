@@ -1,4 +1,4 @@
-"""What runs on a host that no pawl.yaml describes yet, by one command that changes nothing."""
+"""Discover the components on a host for `pawl init`, without changing anything."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ from pawl.model.facts.survey import HostSeen, ProgramSeen
 SCRIPT = resources.files("pawl.adapters.hosts").joinpath("survey.sh").read_text()
 _START = re.compile(r"^ExecStart=\{[^;\n]*; argv\[\]=(.*?) ; ", re.MULTILINE)
 _FILE = re.compile(r"^EnvironmentFiles?=(.*?) \(ignore_errors=\w+\)$", re.MULTILINE)
-"""An older systemd (RHEL 7, Ubuntu 18.04) prints it without the s."""
+"""Matches a unit's environment files. Older systemd (RHEL 7, Ubuntu 18.04) uses the singular."""
 
 
 async def survey(
     connections: Connections, host: str, seconds: float, proc: str = "/proc"
 ) -> HostSeen:
-    """Return what runs on the host. Raises `Unreachable`."""
+    """Return the components that run on a host. Raises `Unreachable`."""
     argv = ["/bin/sh", "-s", "--", proc]
-    ran = await connections.run(host, argv, timeout=seconds, stdin=SCRIPT)
-    if not ran.out.rstrip().endswith("\nend"):
-        raise Unreachable(f"{host} did not finish telling what it runs: {ran.said[-300:]}")
-    seen, reader = parse(host, ran.out), EtcdSettingsReader(connections, seconds)
+    result = await connections.run(host, argv, timeout=seconds, stdin=SCRIPT)
+    if not result.out.rstrip().endswith("\nend"):
+        raise Unreachable(f"discovering the components on {host} failed: {result.said[-300:]}")
+    seen, reader = parse(host, result.out), EtcdSettingsReader(connections, seconds)
 
     async def with_settings(program: ProgramSeen) -> ProgramSeen:
         if program.component != "etcd":
@@ -47,7 +47,7 @@ async def survey(
 
 
 def parse(host: str, out: str) -> HostSeen:
-    """Return the script's lines as facts. Raises `Unreachable` where they are none."""
+    """Parse the output of survey.sh into facts; raise `Unreachable` if it is malformed."""
     with answer_of(host):
         return _seen(out)
 
@@ -57,21 +57,21 @@ def _seen(out: str) -> HostSeen:
     addresses: list[str] = []
     programs: dict[str, dict[str, ProgramSeen]] = defaultdict(dict)  # by component and unit
     balancer, file = "", ""
-    fixed: set[str] = set()
+    read_only: set[str] = set()
     for line in out.split("\n"):
         match line.split("\t"):
             case ["address", address]:
                 addresses.append(address)
-            case ["program", component, unit, words, shown]:
-                told = _text(shown)
-                start = _START.search(told)
+            case ["program", component, unit, words, encoded_properties]:
+                properties = _text(encoded_properties)
+                start = _START.search(properties)
                 programs[component].setdefault(
                     unit,
                     ProgramSeen(
                         component=component,
                         unit=unit,
                         start=tuple(start[1].split()) if start else (),
-                        files=tuple(_FILE.findall(told)),
+                        files=tuple(_FILE.findall(properties)),
                         flags=normal(_text(words).splitlines()[1:]),
                     ),
                 )
@@ -79,7 +79,7 @@ def _seen(out: str) -> HostSeen:
                 flags = _flags(_text(manifest), component)
                 programs[component] = {"": ProgramSeen(component=component, flags=flags)}
             case ["read-only", component]:
-                fixed.add(component)
+                read_only.add(component)
             case ["haproxy", path, text]:
                 file, balancer = path, _text(text)
             case [key, value]:
@@ -91,7 +91,7 @@ def _seen(out: str) -> HostSeen:
         asks=single.get("asks", ""),
         mover=single.get("mover", ""),
         programs=tuple(
-            msgspec.structs.replace(p, read_only=p.component in fixed)
+            msgspec.structs.replace(p, read_only=p.component in read_only)
             for units in programs.values()
             for p in units.values()
         ),

@@ -1,11 +1,11 @@
-# What a host runs, for `pawl init`: prints "key<TAB>value..." lines, data as base64. Changes nothing.
-# Reads the manifests of static pods, and of haproxy.cfg the lines that hold no password.
+# Prints the components on a host for `pawl init`, as "key<TAB>value..." lines with data in base64. Changes nothing.
+# Reads the static pod manifests, and only those lines of haproxy.cfg that cannot contain a password.
 # Needs a POSIX shell, coreutils, find, grep, sed and systemctl. usage: sh -s -- PROC
 LC_ALL=C
 export LC_ALL
 say() { printf '%s' "$1"; shift; for v in "$@"; do printf '\t%s' "$v"; done; printf '\n'; }
 packed() { base64 | tr -d '\n'; }
-flag() { # NAME, of the command line on standard input, a word on each line
+flag() { # NAME: prints the value of a flag; standard input has one argument per line
 	sed -n "s/^--*$1=//p; /^--*$1\$/{n;p;}" | head -n 1
 }
 
@@ -46,7 +46,7 @@ for address in $(hostname -I 2>/dev/null); do say address "$address"; done
 ! command -v socat >/dev/null || say socat yes
 ! rpm -q kubelet >/dev/null 2>&1 || say rpm yes
 manifests=/etc/kubernetes/manifests
-# Sections, sockets, servers, and health checks without their headers: nothing that may hold a password.
+# Select sections, sockets, servers and health checks without headers, which cannot contain a password.
 balancer='/^[[:space:]]*\(global\|defaults\|frontend\|backend\|listen\|server\|default-server\|stats  *socket\)\([[:space:]]\|$\)/p
 s/^[[:space:]]*\(option[[:space:]]\{1,\}\(httpchk\|ssl-hello-chk\|tcp-check\)\([[:space:]]\{1,\}[^[:space:]?#]\{1,\}\)\{0,2\}\).*/\1/p
 s/^[[:space:]]*http-check[[:space:]]\{1,\}send[^#]*[[:space:]]\(uri[[:space:]]\{1,\}[^[:space:]?#]*\).*/http-check send \1/p'

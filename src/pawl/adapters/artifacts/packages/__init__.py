@@ -1,1 +1,1 @@
-"""Binaries out of signed packages, for clusters made by kubeadm."""
+"""Fetch binaries from signed Debian and RPM packages, for kubeadm clusters."""

@@ -1,6 +1,6 @@
-"""What the index files of a Debian repository say: which packages there are, with their SHA-256.
+"""Parse the index files of a Debian repository, which list its packages and their checksums.
 
-Formats: https://wiki.debian.org/DebianRepository/Format, versions as in deb-version(7).
+See https://wiki.debian.org/DebianRepository/Format for the formats and deb-version(7) for versions.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from pawl.model.version import Version
 _SUM = re.compile(r" ([0-9a-fA-F]{64}) +\d+ +(\S+)")
 _SHA256 = re.compile(r"[0-9a-fA-F]{64}")
 _PATH = re.compile(r"(?:[A-Za-z0-9][A-Za-z0-9._+~:-]*/)*[A-Za-z0-9][A-Za-z0-9._+~:-]*\.deb")
-"""A path below the repository: no part of it begins with a dot."""
+"""Matches a relative path in the repository. No path segment may begin with a dot."""
 _VERSION = re.compile(r"[A-Za-z0-9.+~:-]{1,80}")
 _FILE = re.compile(r"([a-z0-9][a-z0-9.+-]*)_([A-Za-z0-9.+~-]{1,80})_([a-z0-9]+)\.deb")
 
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """One package. `path` lies below the repository; `sha256` is "" where nobody tells it."""
+    """A package in a repository. `path` is relative to its root; `sha256` is "" if unknown."""
 
     name: str
     version: str
@@ -33,7 +33,7 @@ class Package:
 
 
 def sums_of(release: str) -> dict[str, str]:
-    """File name → SHA-256 from the text of a `Release` file."""
+    """Return the SHA-256 digests that a Debian `Release` file lists, by file name."""
     _, _, rest = f"\n{release}".partition("\nSHA256:")
     found: dict[str, str] = {}
     for line in rest.split("\n")[1:]:
@@ -58,8 +58,8 @@ def valid_until(release: str) -> datetime | None:
 def packages_of(index: str) -> Iterator[Package]:
     """Yield the packages of a `Packages` file whose version, path and SHA-256 are valid."""
     for paragraph in re.split(r"\n[ \t]*\n", index):
-        told = re.findall(r"^([A-Za-z0-9-]+):(.*)$", paragraph, re.MULTILINE)
-        fields = {name: value.strip() for name, value in told}
+        pairs = re.findall(r"^([A-Za-z0-9-]+):(.*)$", paragraph, re.MULTILINE)
+        fields = {name: value.strip() for name, value in pairs}
         path, sha256 = fields.get("Filename", "").removeprefix("./"), fields.get("SHA256", "")
         usable = _VERSION.fullmatch(fields.get("Version", "")) and _PATH.fullmatch(path)
         if usable and _SHA256.fullmatch(sha256):
@@ -73,22 +73,23 @@ def packages_of(index: str) -> Iterator[Package]:
 
 
 def named(files: Iterable[str], sums: dict[str, str]) -> Iterator[Package]:
-    """Yield the packages behind file names such as "kubelet_1.37.0-1.1_amd64.deb"."""
+    """Yield a package for each file name of the form "kubelet_1.37.0-1.1_amd64.deb"."""
     for file in files:
         if match := _FILE.fullmatch(file):
             yield Package(match[1], match[2], match[3], file, sums.get(file, ""))
 
 
 def newest(packages: Iterable[Package], release: Version) -> Package | None:
-    """Return the package of that release with the newest revision; None if there is none."""
-    fitting = [p for p in packages if p.version.rpartition("-")[0] == str(release)]
-    return max(fitting, key=lambda p: _order(p.version.rpartition("-")[2]), default=None)
+    """Return the newest package revision of a release, or None if no package matches."""
+    matching = [p for p in packages if p.version.rpartition("-")[0] == str(release)]
+    return max(matching, key=lambda p: _order(p.version.rpartition("-")[2]), default=None)
 
 
 def _order(revision: str) -> list[tuple[list[int], int]]:
-    """Return a sort key for revisions as dpkg compares them.
+    """Return a sort key that orders package revisions as dpkg does.
 
-    Numbers count as numbers, "~" comes before the end, and letters come before other signs.
+    Digits compare numerically, "~" sorts before the end of the string, and letters sort before
+    other characters.
     """
 
     def weight(sign: str) -> int:

@@ -1,8 +1,8 @@
-"""Programs out of a Debian package, read without dpkg: operators have other systems too.
+"""Extract binaries from a Debian package without dpkg, which the workstation may not have.
 
-A .deb is an `ar` archive of `debian-binary`, `control.tar` and `data.tar`, the latter two packed
-(deb(5)). Nothing but the wanted files is written, each to the path that the caller gave, and a
-package that could mislead is refused as a whole: dpkg on a host might read it otherwise.
+A .deb is an `ar` archive of `debian-binary` and the compressed `control.tar` and `data.tar`
+(deb(5)). Only the requested files are written, each to the path that the caller specifies. An
+ambiguous package is rejected entirely, because dpkg on a host might interpret it differently.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ def unpack(
     most: int = packed.MAX_UNPACKED,
     memory: int = packed.MAX_MEMORY,
 ) -> None:
-    """As `packed.unpack`, of a .deb."""
+    """Extract files from a .deb package. See `packed.unpack` for the arguments and errors."""
     packed.unpack(package, wanted, _data, _members, most=most, memory=memory)
 
 
 def _data(file: IO[bytes]) -> tuple[str, int]:
-    """How `data.tar` is packed ("xz") and its bytes; `file` stands where it begins."""
+    """Seek to `data.tar` in a .deb, and return its compression ("xz") and size in bytes."""
     if file.read(len(_MAGIC)) != _MAGIC:
-        raise BadPackage("it is no Debian package")
+        raise BadPackage("it is not a Debian package")
     members: list[tuple[str, int, int]] = []
     while header := file.read(_HEADER):
         name, size = header[:16].decode("ascii", "replace").strip().rstrip("/"), header[48:58]
@@ -42,16 +42,16 @@ def _data(file: IO[bytes]) -> tuple[str, int]:
             raise BadPackage("its archive is damaged")
         members.append((name, file.tell(), int(size)))
         if [m[0].partition(".tar")[0] for m in members] != _PARTS[: len(members)]:
-            raise BadPackage(f"it holds {name!r} where no such part belongs")
+            raise BadPackage(f"it contains the unexpected archive member {name!r}")
         file.seek(int(size) + int(size) % 2, 1)
     if len(members) != len(_PARTS):
-        raise BadPackage("its archive is cut off")
+        raise BadPackage("its archive is truncated")
     name, start, size_of_data = members[-1]
     kind = name.removeprefix("data.tar").removeprefix(".")
     if kind not in packed.KINDS:
         raise BadPackage(
-            f"it is packed with {kind!r}, and pawl reads xz and gz: pack it again where dpkg is "
-            "(dpkg-deb -R OLD.deb DIR; dpkg-deb -Zxz -b DIR NEW.deb)"
+            f"it is compressed with {kind!r}, but pawl supports only xz and gz; repack it on a "
+            "system with dpkg (dpkg-deb -R OLD.deb DIR; dpkg-deb -Zxz -b DIR NEW.deb)"
         )
     file.seek(start)
     return kind, size_of_data

@@ -16,7 +16,7 @@ _MESSAGE = re.compile(
     r"((?:(?!-----)[^\n]*\n)*)"
     r"-----BEGIN PGP SIGNATURE-----\n(?:(?!-----)[^\n]*\n)*-----END PGP SIGNATURE-----\n*"
 )
-"""One clear-signed message and nothing beside it, so that gpgv judges the text that pawl reads."""
+"""Matches exactly one clear-signed message, so that gpgv verifies the text that pawl parses."""
 _ARMOUR = re.compile(
     rb"-----BEGIN PGP PUBLIC KEY BLOCK-----\r?\n(?:[^\r\n]+\r?\n)*\r?\n(.*?)\r?\n(?:=|-----END)",
     re.DOTALL,
@@ -27,11 +27,11 @@ _DOCUMENT_SIGNATURE = re.compile(r"^\[GNUPG:\] VALIDSIG (?:\S+ ){8}0[01]\b", re.
 MAX_LINE = 16_000
 """Bytes per line. GnuPG does not hash the part of a text line after about 20,000 bytes."""
 SECONDS = 30.0
-"""How long gpgv may take; it takes milliseconds."""
+"""The timeout for gpgv, which normally finishes in milliseconds."""
 
 
 class NotSigned(Exception):
-    """The signature proves nothing. `str(error)` says why, a clause without a full stop."""
+    """OpenPGP signature verification failed. The message is a clause without a final period."""
 
 
 def text_of(message: bytes) -> str:
@@ -66,11 +66,11 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
         )
     if signature is None:
         text_of(signed)
-    program = shutil.which("gpgv")
-    if program is None:
+    gpgv = shutil.which("gpgv")
+    if gpgv is None:
         raise NotSigned(
-            "gpgv is not installed here: install it (Debian: gpgv, macOS: gnupg), or leave out "
-            "artifacts.packages_key"
+            "gpgv is not installed on this machine; install it (Debian: gpgv, macOS: gnupg), or "
+            "unset artifacts.packages_key"
         )
     try:
         keys = _binary(keyring.read_bytes())
@@ -81,19 +81,20 @@ def verify(keyring: Path, signed: bytes, signature: bytes | None, scratch: Path)
         (scratch / name).write_bytes(data)
     output = scratch / "verified"
     output.unlink(missing_ok=True)
-    command = [program, "--homedir", str(scratch), "--keyring", str(scratch / "keyring")]
+    command = [gpgv, "--homedir", str(scratch), "--keyring", str(scratch / "keyring")]
     command += ["--weak-digest", "SHA1", "--status-fd", "1"]
     command += ["--output", str(output)] if signature is None else [str(scratch / "signature")]
     command += [str(scratch / "signed")]
     try:
         done = run_logged(command, capture_output=True, check=False, timeout=SECONDS)
     except subprocess.TimeoutExpired as error:
-        raise NotSigned(f"gpgv gave no answer within {SECONDS:g} s") from error
+        raise NotSigned(f"gpgv did not finish within {SECONDS:g} s") from error
     if not _is_valid(done.stdout.decode(errors="replace")) or not (signature or output.exists()):
-        why = "; ".join(done.stderr.decode(errors="replace").splitlines())
+        stderr = "; ".join(done.stderr.decode(errors="replace").splitlines())
         raise NotSigned(
-            f"gpgv says: {why or f'exit code {done.returncode}'}; compare the keys in {keyring} "
-            "with those that its owner publishes"
+            f"gpgv failed: {stderr or f'exit code {done.returncode}'}; compare the keys in "
+            f"{keyring} "
+            "with those that the repository's owner publishes"
         )
     return output.read_bytes() if signature is None else signed
 
@@ -114,6 +115,6 @@ def _is_valid(status: str) -> bool:
 
 
 def _binary(keys: bytes) -> bytes:
-    """Keys as gpgv reads them; published ones (`Release.key`) are text."""
+    """Convert ASCII-armored keys, such as `Release.key`, to the binary format that gpgv reads."""
     blocks = _ARMOUR.findall(keys)
     return b"".join(base64.b64decode(block) for block in blocks) if blocks else keys

@@ -1,5 +1,7 @@
-"""Artefacts of clusters made by kubeadm: the kubelet comes with kubeadm and kubectl, in packages or
-as plain programs; everything else as ever."""
+"""Artifact providers for kubeadm clusters, which fetch kubeadm and kubectl with the kubelet.
+
+The three come as packages or as standalone binaries. Other components are fetched as usual.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ from pawl.ports.artifacts import Artifact, Artifacts, Report, silent
 
 
 def _joined(component: str, version: Version | str, parts: Sequence[Artifact]) -> Artifact:
-    """Return the files of several artefacts as one."""
+    """Merge the files of several artifacts into one artifact."""
     return Artifact(
         component=component,
         version=parse_version(component, version),
@@ -24,7 +26,7 @@ def _joined(component: str, version: Version | str, parts: Sequence[Artifact]) -
 
 
 class WithKubeadm:
-    """Implements pawl.ports.artifacts.Artifacts for hosts that have these three as plain files."""
+    """An `Artifacts` provider that fetches standalone kubeadm and kubectl with every kubelet."""
 
     def __init__(self, programs: Artifacts) -> None:
         self._programs = programs
@@ -50,7 +52,7 @@ class WithKubeadm:
 
 
 class Packaged:
-    """Implements pawl.ports.artifacts.Artifacts."""
+    """An `Artifacts` provider that takes the kubelet from packages and the rest from `others`."""
 
     def __init__(self, packages: Artifacts, others: Artifacts) -> None:
         self._packages, self._others = packages, others
@@ -68,11 +70,11 @@ class Packaged:
             return await self._others.fetch(
                 component, version, processor=processor, progress=progress
             )
-        got = [
+        fetched = [
             await self._of(part).fetch(part, version, processor=processor, progress=progress)
             for part in parts
         ]
-        return _joined(component, version, got)
+        return _joined(component, version, fetched)
 
     async def held(self, component: str) -> tuple[Version, ...]:
         held = [set(await self._of(p.name).held(p.name)) for p in expand(component)]

@@ -1,6 +1,7 @@
-"""Programs out of a package of either kind: bounded, to the paths that the caller gave, or refused.
+"""Extract files from Debian and RPM packages safely, with limits on size and memory.
 
-Each kind tells where its packed files begin (`Find`) and takes the wanted ones out (`Extract`).
+Each package format provides one function that locates its compressed payload (`Find`) and another
+that extracts the requested files (`Extract`).
 """
 
 from __future__ import annotations
@@ -15,22 +16,22 @@ from pathlib import Path, PurePosixPath
 from typing import IO, Protocol, cast
 
 MAX_UNPACKED = 1 << 29
-"""Bytes of all files in a package together. The kubelet's has 60 to 130 MB."""
+"""The maximum total size in bytes of a package's files. The kubelet package has 60 to 130 MB."""
 MAX_MEMBERS = 10_000
-"""Files and directories in a package. The kubelet's has a dozen."""
+"""The maximum number of files and directories in a package. The kubelet package has about 12."""
 MAX_MEMORY = 1 << 28
-"""Bytes that unpacking xz may take. Its strongest preset takes 65 MB."""
+"""The memory limit in bytes for xz decompression. The highest xz preset needs 65 MB."""
 KINDS = ("", "xz", "gz")
-"""What Python's own library unpacks; zstd is not in it before 3.14."""
+"""The compression formats that Python's standard library supports. zstd needs Python 3.14."""
 CHUNK = 1 << 20
 _DAMAGE = (
     *(tarfile.TarError, lzma.LZMAError, zlib.error, gzip.BadGzipFile, EOFError),
-    *(ValueError, RecursionError, struct.error),  # of headers that lie, or are cut off
+    *(ValueError, RecursionError, struct.error),  # from invalid or truncated headers
 )
 
 
 class BadPackage(Exception):
-    """The package is not taken. `str(error)` says why, a clause without a full stop."""
+    """A package is invalid or unsafe. The message is a clause without a final period."""
 
 
 class Reads(Protocol):
@@ -38,9 +39,9 @@ class Reads(Protocol):
 
 
 Find = Callable[[IO[bytes]], tuple[str, int]]
-"""Returns how the files are packed ("xz") and their bytes; the package stands where they begin."""
+"""A function that seeks to a package's payload and returns its compression and size in bytes."""
 Extract = Callable[[Reads, Mapping[str, Path]], set[str]]
-"""Writes the wanted files out of the unpacked archive; returns the names of all that it holds."""
+"""A function that extracts the requested files and returns the names of all archive members."""
 
 
 def unpack(
@@ -52,17 +53,25 @@ def unpack(
     most: int = MAX_UNPACKED,
     memory: int = MAX_MEMORY,
 ) -> None:
-    """Write the programs of a package: path in it ("usr/bin/kubelet") → where to write it. Raises
-    BadPackage; then none of them is there."""
+    """Extract the requested files from a package.
+
+    Args:
+        wanted: The destination of each file, by its path in the package ("usr/bin/kubelet").
+        most: The maximum decompressed size in bytes.
+        memory: The memory limit in bytes for xz decompression.
+
+    Raises:
+        BadPackage: The package is invalid or unsafe. No extracted files are left behind.
+    """
     try:
         with package.open("rb") as file:
             kind, size = find(file)
             plain = _Bounded(_unpacked(kind, _Part(file, size), memory), most)
             found = extract(plain, wanted)
             while plain.read(CHUNK):
-                pass  # its checksum stands at the end
+                pass  # read to the end, where the checksum is verified
         if missing := sorted(wanted.keys() - found):
-            raise BadPackage(f"it holds no {', '.join(missing)}")
+            raise BadPackage(f"it does not contain {', '.join(missing)}")
     except _DAMAGE as error:
         _remove(wanted)
         raise BadPackage(f"it cannot be unpacked ({error})") from error
@@ -77,7 +86,7 @@ def _remove(wanted: Mapping[str, Path]) -> None:
 
 
 class Names:
-    """The names in an archive, as far as it was read. One that could mislead is refused."""
+    """Tracks the member names of an archive, and rejects unsafe or ambiguous members."""
 
     def __init__(self, wanted: Mapping[str, Path]) -> None:
         self.seen: set[str] = set()
@@ -85,23 +94,24 @@ class Names:
         self._parents = {str(parent) for path in wanted for parent in PurePosixPath(path).parents}
 
     def admit(self, told: str, *, file: bool, directory: bool) -> Path | None:
-        """Return where the next member is to be written, None for one that is not wanted."""
+        """Validate an archive member and return its destination, or None if it was not
+        requested."""
         path = PurePosixPath(told)
         name, shown = str(path), repr(told[:80])
         if path.is_absolute() or ".." in path.parts:
-            raise BadPackage(f"it holds a file that would lie elsewhere: {shown}")
+            raise BadPackage(f"it contains a path outside the package root: {shown}")
         if name in self.seen:
-            raise BadPackage(f"it holds {shown} twice")
+            raise BadPackage(f"it contains {shown} twice")
         if (name in self._wanted and not file) or (name in self._parents and not directory):
-            raise BadPackage(f"{shown} in it is a link or something else than it should be")
+            raise BadPackage(f"its member {shown} is a link or has an unexpected file type")
         self.seen.add(name)
         if len(self.seen) > MAX_MEMBERS:
-            raise BadPackage(f"it holds more than {MAX_MEMBERS} files")
+            raise BadPackage(f"it contains more than {MAX_MEMBERS} files")
         return self._wanted.get(name)
 
 
 class _Part:
-    """The next `size` bytes of a file."""
+    """A reader that is limited to the next `size` bytes of a file."""
 
     def __init__(self, file: IO[bytes], size: int) -> None:
         self._file, self._left = file, size
@@ -113,7 +123,7 @@ class _Part:
 
 
 class _Bounded:
-    """What `source` gives, and BadPackage once that is more than `most` bytes."""
+    """A reader that raises BadPackage when its source returns more bytes than the limit."""
 
     def __init__(self, source: Reads, most: int) -> None:
         self._source, self._left, self._most = source, most, most
@@ -127,7 +137,7 @@ class _Bounded:
 
 
 class _Xz:
-    """Unpacks xz in bounded memory; `lzma.LZMAFile` takes as much as the file's header says."""
+    """An xz reader with a memory limit. `lzma.LZMAFile` allocates whatever the header requests."""
 
     def __init__(self, source: _Part, memory: int) -> None:
         self._source = source
@@ -137,11 +147,11 @@ class _Xz:
         while not self._unpacker.eof:
             packed = self._source.read(CHUNK) if self._unpacker.needs_input else b""
             if self._unpacker.needs_input and not packed:
-                raise EOFError("it ends too early")
+                raise EOFError("the xz stream is truncated")
             if data := self._unpacker.decompress(packed, size):
                 return data
         if self._unpacker.unused_data or self._source.read(1):
-            raise EOFError("something follows its end")
+            raise EOFError("unexpected data follows the xz stream")
         return b""
 
 

@@ -1,9 +1,9 @@
-"""The kubelet of clusters made by kubeadm, from its Debian or RPM packages.
+"""Fetch the kubelet for kubeadm clusters from a Debian or RPM package repository.
 
-Trust goes from the repository's index (`InRelease`, else `Release`; of RPM `repomd.xml`) to the
-list of packages and on to each package, by SHA-256. Who vouches for the index is the owner of
-`artifacts.packages_key`; without that key, the place's TLS certificate, or the private network it
-lies in. A directory is the word of who named it.
+The chain of trust runs by SHA-256 from the repository's index (`InRelease` or `Release`; for RPM,
+`repomd.xml`) to the package list and then to each package. The index is verified with
+`artifacts.packages_key`. Without that key, pawl relies on the repository's TLS certificate or on
+its private network. A local directory is trusted because the operator configured it.
 
 Binaries in the packages are also compared with the upstream checksums that ship with pawl.
 """
@@ -38,33 +38,39 @@ from pawl.model.errors import ArtifactError
 from pawl.ports.artifacts import ArtifactProgress, Report
 
 KUBELET = "kubelet"
-"""The component that packages serve."""
+"""The only component that is fetched from packages."""
 PACKAGES = ("kubelet", "kubeadm", "kubectl")
-"""Each brings the program of its name in /usr/bin."""
+"""The packages to fetch. Each installs a binary of the same name in /usr/bin."""
 PROGRAMS = ("kubelet", "kubeadm")
-"""Programs that are handed out beside the packages."""
+"""The binaries that are extracted and returned along with their packages."""
 MAX_INDEX = 1 << 26
-"""Bytes of an index file, unpacked. The one of a minor has some 100 KB."""
+"""The maximum decompressed size of an index file in bytes. A typical index is about 100 KB."""
 
 
 class _Place(Protocol):
-    """Where index and packages lie; `Transfer` is one."""
+    """A local or remote package repository. `Transfer` is the remote implementation."""
 
     base: str
 
     async def small(self, where: str, most: int) -> bytes:
-        """Return a file of at most so many bytes; raise Absent if there is none."""
+        """Return the content of a file of up to `most` bytes; raise Absent if it does not exist."""
         ...
 
     async def file(self, where: str, expected: str, name: str) -> tuple[Path, str]:
-        """Return a private copy of the file and its SHA-256; `expected` is "" or "sha256:…"."""
+        """Return a private copy of a file and its SHA-256. `expected` is "" or "sha256:…"."""
         ...
 
 
 class KubeletPackages:
-    """`where` is an address or a directory, in which `{minor}` stands for "1.37"; `key` names a
-    file with public keys. `online` is whether an address may be asked. `builds` is whether the
-    configuration allows binaries that upstream did not build; `known` returns its checksums."""
+    """The artifact source that fetches the kubelet, kubeadm and kubectl packages.
+
+    Args:
+        where: The repository's URL or directory. `{minor}` expands to a version such as "1.37".
+        key: The path of a file with the repository's public signing keys.
+        online: Whether network access is allowed.
+        builds: Whether the configuration allows binaries that upstream did not build.
+        known: Returns the upstream checksums of a release.
+    """
 
     name = "packages"
 
@@ -87,44 +93,44 @@ class KubeletPackages:
         return self._where
 
     async def provide(self, request: Request, into: Path, report: Report) -> Provided:
-        where = self._where.replace("{minor}", str(request.version.minor_line)).rstrip("/")
-        if not is_address(where):
-            return await self._from(_Folder(where, into), request, into, report)
+        location = self._where.replace("{minor}", str(request.version.minor_line)).rstrip("/")
+        if not is_address(location):
+            return await self._from(_Folder(location, into), request, into, report)
         if not self._online:
             raise GivesWay(
-                f"{where} is not asked, for `download` is not among the sources "
+                f"{location} was skipped because `download` is not among the sources "
                 "(artifacts.sources, or --source)"
             )
-        if self._reach.down_since(where) is not None:
-            raise GivesWay(f"{where} could not be reached a moment ago")
+        if self._reach.down_since(location) is not None:
+            raise GivesWay(f"{location} was skipped because it was recently unreachable")
         async with connected(_is_protected) as client:
-            place = Transfer(client, self._reach, where, into, report)
+            place = Transfer(client, self._reach, location, into, report)
             return await self._from(place, request, into, report)
 
     async def _from(self, place: _Place, request: Request, into: Path, report: Report) -> Provided:
         kind = request.platform.packages
-        by_rpm = kind == "rpm"
-        listed = await (self._rpm_index if by_rpm else self._index)(place, into)
-        known = [p for p in listed if p.architecture == request.platform.arch]
-        chosen = {name: self._chosen(name, known, place, request) for name in PACKAGES}
+        is_rpm = kind == "rpm"
+        listed = await (self._rpm_index if is_rpm else self._index)(place, into)
+        available = [p for p in listed if p.architecture == request.platform.arch]
+        chosen = {name: self._chosen(name, available, place, request) for name in PACKAGES}
         files: dict[str, Path] = {}
         for name, package in chosen.items():
             expected = f"sha256:{package.sha256}" if package.sha256 else ""
             path, _ = await place.file(package.path, expected, f"{name}.{kind}")
-            program = into / name
+            binary = into / name
             try:
-                unpack = partial(rpm.unpack if by_rpm else deb.unpack, path)
-                await anyio.to_thread.run_sync(unpack, {f"usr/bin/{name}": program})
+                unpack = partial(rpm.unpack if is_rpm else deb.unpack, path)
+                await anyio.to_thread.run_sync(unpack, {f"usr/bin/{name}": binary})
             except BadPackage as error:
                 raise ArtifactError(
-                    f"{place.base}/{package.path} is not taken: {error}. Nothing of it was used; "
-                    "find out who made it, or name another place in artifacts.packages."
+                    f"{place.base}/{package.path} was rejected: {error}. Check the origin of the "
+                    "package, or set artifacts.packages to another repository."
                 ) from error
-            check_identity(name, program, request.version)
-            await self._compare_with_upstream(place, program, request, report)
+            check_identity(name, binary, request.version)
+            await self._compare_with_upstream(place, binary, request, report)
             files[path.name] = path
             if name in PROGRAMS:
-                files[name] = program
+                files[name] = binary
         return {KUBELET: Files(files, self._verified_by(place))}
 
     def _verified_by(self, place: _Place) -> str:
@@ -164,42 +170,43 @@ class KubeletPackages:
 
     @staticmethod
     def _chosen(name: str, known: Iterable[Package], place: _Place, request: Request) -> Package:
-        ours = [p for p in known if p.name == name]
-        if found := aptindex.newest(ours, request.version):
+        candidates = [p for p in known if p.name == name]
+        if found := aptindex.newest(candidates, request.version):
             return found
-        there = ", ".join(sorted({p.version for p in ours})[:20]) or "none"
+        versions = ", ".join(sorted({p.version for p in candidates})[:20]) or "none"
         raise GivesWay(
             f"{place.base} has no package {name} {request.version} for {request.platform.arch} "
-            f"(of {name} it has: {there}); name a place that does in artifacts.packages"
+            f"(available versions of {name}: {versions}); set artifacts.packages to a repository "
+            "that has this version"
         )
 
     async def _index(self, place: _Place, into: Path) -> list[Package]:
-        """All packages that the place tells of."""
-        sums = await self._release(place, into)
+        """Return the packages that a Debian repository lists, after verifying its index."""
+        checksums = await self._release(place, into)
         for name in ("Packages.gz", "Packages"):
-            if sums and name not in sums:
+            if checksums and name not in checksums:
                 continue
             try:
                 data = await place.small(name, MAX_INDEX)
             except Absent:
                 continue
             actual = hashlib.sha256(data).hexdigest()
-            if sums and actual != sums[name]:
+            if checksums and actual != checksums[name]:
                 raise changed(
                     f"{place.base}/{name}",
-                    f"its SHA-256 is {actual}, and the repository's Release file says {sums[name]}",
+                    f"its SHA-256 is {actual}, but the Release file lists {checksums[name]}",
                 )
             text = _unzipped(data, f"{place.base}/{name}") if name.endswith(".gz") else data
             return list(aptindex.packages_of(text.decode(errors="replace")))
-        if isinstance(place, _Folder) and not sums:
+        if isinstance(place, _Folder) and not checksums:
             return list(aptindex.named(*place.files()))
         raise GivesWay(
-            f"{place.base} has no Packages.gz or Packages: no such minor was released there, or it "
-            "is no Debian repository; correct artifacts.packages"
+            f"{place.base} has no Packages.gz or Packages: the minor version is not published "
+            "there, or it is not a Debian repository; correct artifacts.packages"
         )
 
     async def _rpm_index(self, place: _Place, into: Path) -> list[Package]:
-        """As `_index`, of an RPM repository."""
+        """Return the packages that an RPM repository lists, after verifying its index."""
         try:
             index = await place.small(rpmindex.REPOMD, MAX_INDEX)
             if self._key:
@@ -210,40 +217,44 @@ class KubeletPackages:
             if isinstance(place, _Folder) and not self._key:
                 return list(rpmindex.named(*place.files()))
             raise GivesWay(
-                f"{error}: no such minor was released there, it is no RPM repository, or not a "
-                "signed one; correct artifacts.packages"
+                f"{error}: the minor version is not published there, or it is not an RPM "
+                "repository, or it is not signed; correct artifacts.packages"
             ) from error
         except openpgp.NotSigned as error:
-            raise ArtifactError(f"nothing is taken from {place.base}: {error}.") from error
+            raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
         path, sha256 = rpmindex.primary(index) or ("", "")
         if not path.endswith(".gz"):
-            raise GivesWay(f"{place.base}/{rpmindex.REPOMD} names no list of packages in gzip")
+            raise GivesWay(f"{place.base}/{rpmindex.REPOMD} lists no gzip-compressed package index")
         data = await place.small(path, MAX_INDEX)
         if (actual := hashlib.sha256(data).hexdigest()) != sha256:
             raise changed(
-                f"{place.base}/{path}", f"its SHA-256 is {actual}, and the index says {sha256}"
+                f"{place.base}/{path}", f"its SHA-256 is {actual}, but the index lists {sha256}"
             )
         return list(rpmindex.packages_of(_unzipped(data, f"{place.base}/{path}")))
 
     async def _release(self, place: _Place, into: Path) -> dict[str, str]:
-        """File name → SHA-256 as the repository's index says, its signature verified where there is
-        a key. Empty when it has no index, and none is asked for."""
+        """Return the SHA-256 digests in the repository's Release file, by file name.
+
+        The signature is verified if a key is configured. The result is empty if the repository has
+        no Release file and no key is configured.
+        """
         try:
             text = await self._release_text(place, into)
         except Absent as error:
             if self._key:
                 raise GivesWay(
-                    f"{error}, so nothing there is signed, and artifacts.packages_key asks for it"
+                    f"{error}, so the repository is not signed, but artifacts.packages_key "
+                    "requires a signature"
                 ) from error
             return {}
         except openpgp.NotSigned as error:
-            raise ArtifactError(f"nothing is taken from {place.base}: {error}.") from error
+            raise ArtifactError(f"cannot verify the repository {place.base}: {error}.") from error
         # An unsigned local copy may be old on purpose, as on an air-gapped site.
         if self._key or not isinstance(place, _Folder):
             _check_not_expired(text, place.base)
-        if sums := aptindex.sums_of(text):
-            return sums
-        raise GivesWay(f"the Release file of {place.base} lists no SHA-256 sums")
+        if checksums := aptindex.sums_of(text):
+            return checksums
+        raise GivesWay(f"the Release file of {place.base} lists no SHA-256 checksums")
 
     async def _release_text(self, place: _Place, into: Path) -> str:
         """Return the text of `InRelease` or `Release`; with a key, only its verified part."""
@@ -282,7 +293,7 @@ def _check_not_expired(release: str, repository: str) -> None:
 
 
 class _Folder:
-    """A directory with a copy of a repository, or with packages alone."""
+    """A local directory that contains a repository mirror, or package files without an index."""
 
     def __init__(self, where: str, into: Path) -> None:
         directory = Path(where).expanduser()
@@ -309,14 +320,16 @@ class _Folder:
         sha256, _ = await anyio.to_thread.run_sync(copy)
         if expected not in ("", f"sha256:{sha256}"):
             target.unlink()
-            raise changed(str(source), f"its SHA-256 is {sha256}, and its index says {expected}")
+            raise changed(str(source), f"its SHA-256 is {sha256}, but the index lists {expected}")
         return target, sha256
 
     def files(self) -> tuple[list[str], dict[str, str]]:
-        """Return the files in the directory, and the checksums in its file SHA256SUMS."""
-        sums = self._directory / "SHA256SUMS"
-        known = parse_sums(sums.read_text(errors="replace")) if sums.is_file() else {}
-        return [p.name for p in self._directory.iterdir()], known
+        """Return the file names in the directory and the checksums from its SHA256SUMS file."""
+        checksum_file = self._directory / "SHA256SUMS"
+        checksums = (
+            parse_sums(checksum_file.read_text(errors="replace")) if checksum_file.is_file() else {}
+        )
+        return [p.name for p in self._directory.iterdir()], checksums
 
 
 def _unzipped(data: bytes, what: str) -> bytes:

@@ -1,8 +1,8 @@
-"""Programs out of an RPM package, read without rpm: operators have other systems too.
+"""Extract binaries from an RPM package without rpm, which the workstation may not have.
 
-An .rpm is a lead of 96 bytes, a header of signatures, a header of facts, and a packed cpio archive
-(https://rpm-software-management.github.io/rpm/manual/format_v4.html). As of a .deb, nothing but the
-wanted files is written, and a package that could mislead is refused as a whole.
+An .rpm consists of a 96-byte lead, a signature header, a metadata header and a compressed cpio
+archive (https://rpm-software-management.github.io/rpm/manual/format_v4.html). As with a .deb, only
+the requested files are written, and an ambiguous package is rejected entirely.
 """
 
 from __future__ import annotations
@@ -21,43 +21,44 @@ _LEAD, _LEAD_BYTES = b"\xed\xab\xee\xdb", 96
 _HEADER = b"\x8e\xad\xe8\x01"
 _MAX_HEADER = 1 << 24
 _COMPRESSOR = 1125
-"""The tag of the program that packed the archive; gzip where there is none."""
+"""The RPM header tag that names the payload's compressor. The default is gzip."""
 _KINDS = {"gzip": "gz", "xz": "xz"}
 _CPIO = b"070701"
 _END = "TRAILER!!!"
 
 
 def unpack(package: Path, wanted: Mapping[str, Path]) -> None:
-    """As `packed.unpack`, of an .rpm."""
+    """Extract files from an .rpm package. See `packed.unpack` for the arguments and errors."""
     packed.unpack(package, wanted, _data, _extract)
 
 
 def _data(file: IO[bytes]) -> tuple[str, int]:
     if file.read(_LEAD_BYTES)[:4] != _LEAD:
-        raise BadPackage("it is no RPM package")
+        raise BadPackage("it is not an RPM package")
     _header(file)
-    file.seek(-file.tell() % 8, os.SEEK_CUR)  # the first header alone is padded
-    packer = _header(file).get(_COMPRESSOR, "gzip")
-    if packer not in _KINDS:
+    file.seek(-file.tell() % 8, os.SEEK_CUR)  # only the signature header is padded
+    compressor = _header(file).get(_COMPRESSOR, "gzip")
+    if compressor not in _KINDS:
         raise BadPackage(
-            f"it is packed with {packer!r}, and pawl reads xz and gzip: pack it again where rpm is "
-            "(rpmrebuild, with %_binary_payload w6.xzdio)"
+            f"it is compressed with {compressor!r}, but pawl supports only xz and gzip; repack it "
+            "on a "
+            "system with rpm (rpmrebuild, with %_binary_payload w6.xzdio)"
         )
     start = file.tell()
     end = file.seek(0, os.SEEK_END)
     file.seek(start)
-    return _KINDS[packer], end - start
+    return _KINDS[compressor], end - start
 
 
 def _header(file: IO[bytes]) -> dict[int, str]:
-    """Return the strings of the next header by their tags; `file` stands behind it afterwards."""
+    """Read the next RPM header from the file and return its string values by tag."""
     magic, _, entries, size = struct.unpack(">4s4sII", file.read(16))
     if magic != _HEADER or 16 * entries + size > _MAX_HEADER:
         raise BadPackage("its header is damaged")
     index, store = file.read(16 * entries), file.read(size)
     found = {}
     for tag, kind, offset, _ in struct.iter_unpack(">IIII", index):
-        if kind == 6:  # a string that ends with 0
+        if kind == 6:  # a NUL-terminated string
             found[tag] = store[offset:].partition(b"\0")[0].decode(errors="replace")
     return found
 
@@ -70,16 +71,16 @@ def _extract(archive: Reads, wanted: Mapping[str, Path]) -> set[str]:
         if header[:6] != _CPIO:
             raise BadPackage("its archive is damaged")
         mode, size, length = fields[1], fields[6], fields[11]
-        told = _exactly(archive, length + -(110 + length) % 4)[: length - 1].decode()
-        if told == _END:
+        member_name = _exactly(archive, length + -(110 + length) % 4)[: length - 1].decode()
+        if member_name == _END:
             return names.seen
-        target = names.admit(told, file=stat.S_ISREG(mode), directory=stat.S_ISDIR(mode))
+        target = names.admit(member_name, file=stat.S_ISREG(mode), directory=stat.S_ISDIR(mode))
         _copy(archive, size, target)
         _exactly(archive, -size % 4)
 
 
 def _copy(archive: Reads, size: int, to: Path | None) -> None:
-    """Write the next `size` bytes to a new file, or pass over them."""
+    """Copy the next `size` bytes of the archive to a new file, or skip them if `to` is None."""
     out = to.open("xb") if to else None
     try:
         while size:
@@ -96,6 +97,6 @@ def _exactly(archive: Reads, size: int) -> bytes:
     data = b""
     while len(data) < size:
         if not (more := archive.read(size - len(data))):
-            raise EOFError("its archive is cut off")
+            raise EOFError("its archive is truncated")
         data += more
     return data

@@ -1,1 +1,1 @@
-"""How components run on a host: as systemd units, or as static pods of kubeadm."""
+"""Manage components on a host, as systemd units or as kubeadm static pods."""

@@ -1,16 +1,18 @@
-"""The file that holds a component's flags: systemd's EnvironmentFile with one variable.
+"""Read and write the systemd EnvironmentFile that contains a component's flags.
+
+Usually, one variable contains all flags:
 
     FLAGS=--a=b --c=d
 
-The unit's ExecStart names `$FLAGS` without braces, so systemd splits it at white space
-(systemd.service(5), "Command lines"). A flag with a space or a quote in it would need two layers
-of quoting there; pawl reads such files but refuses to write one it could get wrong.
+The unit's ExecStart uses `$FLAGS` without braces, so systemd splits the value at whitespace
+(systemd.service(5), "Command lines"). A flag that contains a space or a quote would need two layers
+of quoting. pawl reads such files, but refuses to write them to avoid quoting errors.
 
-etcd also takes each flag from a variable of its own (pkg/flags/flag.go, `SetFlagsFromEnv`):
+etcd can also read each flag from a separate variable (pkg/flags/flag.go, `SetFlagsFromEnv`):
 
     ETCD_DATA_DIR=/var/lib/etcd
 
-Then the name of the variable that pawl is told ends in "_", and is how all of them begin.
+In that case, the configured variable name ends in "_" and is the common prefix of the variables.
 """
 
 from __future__ import annotations
@@ -22,9 +24,9 @@ from pawl.model.facts.flags import normal, plain, split
 
 
 def parse(text: str, variable: str) -> tuple[str, ...]:
-    """Return the flags in the file's variable, each as `--a=b`; () if it holds none.
+    """Return the flags that an environment file sets in `variable`, each as `--a=b`.
 
-    Of several assignments the last counts, as for systemd.
+    As in systemd, the last assignment wins.
     """
     if apart(variable):
         return tuple(f"{name}={value}" for name, value in _each(text, variable).items() if value)
@@ -37,12 +39,12 @@ def parse(text: str, variable: str) -> tuple[str, ...]:
 
 
 def apart(variable: str) -> bool:
-    """Return whether each flag has a variable of its own."""
+    """Return whether `variable` is a prefix such as "ETCD_", with one variable for each flag."""
     return variable.endswith("_")
 
 
 def assigned(variable: str, flags: Iterable[str]) -> tuple[str, ...]:
-    """Return flags as assignments of variables that begin so: ETCD_NAME=a for --name=a."""
+    """Convert flags to prefixed environment assignments, such as --name=a to ETCD_NAME=a."""
     pairs = [flag.lstrip("-").partition("=") for flag in flags]
     return tuple(
         f"{variable}{name.upper().replace('-', '_')}={value if given else 'true'}"
@@ -51,7 +53,7 @@ def assigned(variable: str, flags: Iterable[str]) -> tuple[str, ...]:
 
 
 def _each(text: str, variable: str) -> dict[str, str]:
-    """Return the flags whose variables begin so, with their values."""
+    """Return the flag values that are set by environment variables with the given prefix."""
     return {
         "--" + name.removeprefix(variable).lower().replace("_", "-"): value
         for name, value in variables(text).items()
@@ -79,12 +81,17 @@ def _words(value: str) -> Sequence[str]:
 
 
 def rewrite(text: str, variable: str, flags: Sequence[str]) -> str:
-    """`text` with the variable's line replaced, all other lines as they were."""
+    """Return the environment file with `variable` set to `flags` and other lines unchanged.
+
+    Raises:
+        StepFailed: A flag contains a character that systemd would split at or expand.
+    """
     for flag in flags:
         if not plain(flag):
             raise StepFailed(
-                f"the flag {flag!r} holds white space, a quote, a backslash or a $, which systemd "
-                f"would split or expand in ${variable}; put this setting into a configuration file"
+                f"the flag {flag!r} contains whitespace, a quote, a backslash or a $, which "
+                f"systemd would split or expand in ${variable}; move this setting to a "
+                "configuration file"
             )
     if apart(variable):
         return _rewritten(text, variable, assigned(variable, flags))
@@ -103,18 +110,18 @@ def rewrite(text: str, variable: str, flags: Sequence[str]) -> str:
 
 
 def _rewritten(text: str, variable: str, wanted: Sequence[str]) -> str:
-    """`text` with these assignments and no others that begin so, each in its old place."""
-    left = {line.partition("=")[0]: line for line in wanted}
+    """Replace all assignments that have the given prefix, keeping existing ones in position."""
+    remaining = {line.partition("=")[0]: line for line in wanted}
     lines: list[str] = []
     for existing in _logical_lines(text):
         name = existing.partition("=")[0].strip()
         if not name.startswith(variable):
             lines.append(existing)
-        elif name in left:
-            lines.append(left.pop(name))
-    return "\n".join([*lines, *left.values()]) + "\n"
+        elif name in remaining:
+            lines.append(remaining.pop(name))
+    return "\n".join([*lines, *remaining.values()]) + "\n"
 
 
 def _logical_lines(text: str) -> list[str]:
-    """Lines with backslash continuations joined, as systemd reads them."""
+    """Split text into lines, joining backslash continuations as systemd does."""
     return text.replace("\\\n", " ").splitlines()

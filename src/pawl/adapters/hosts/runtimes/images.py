@@ -1,12 +1,12 @@
-"""A host's container images: their programs as files, and whether a name still means what it did.
+"""Extract binaries from a host's container images, and detect when an image tag has moved.
 
-A manifest names its image by a tag. Kubelets remove images that nothing uses where a disk is full,
-and whoever pulls a tag again may get another image. So the ID of the image, a hash that covers its
-layers, is kept beside the programs that were taken out and compared, and is compared itself before
-a pod starts.
+A manifest refers to its image by tag. The kubelet removes unused images under disk pressure, and
+pulling the tag again may return a different image. pawl therefore stores the image ID, a hash that
+covers all layers, next to the extracted and verified binaries. It checks the ID again before it
+starts a pod.
 
-A digest in the manifest would bind the kubelet too. But images that were imported have none, and
-people, kubeadm and other tools read the release from the tag.
+Pinning a digest in the manifest would also constrain the kubelet. However, imported images have no
+digest, and operators, kubeadm and other tools read the version from the tag.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from pawl.model.facts.images import (
 
 LIST_SECONDS = 60.0
 IDENTITY = f"""\
-{ENDPOINT}identity() {{ # IMAGE: its ID; fails where the host has none of that name
+{ENDPOINT}identity() {{ # IMAGE: print its ID; fails if the host does not have the image
 	crictl inspecti --output go-template --template '{{{{.status.id}}}}' "$1" 2>/dev/null
 }}
 """
 RECORD = ".image"
-"""Beside the programs of an image: the ID that it had."""
+"""The file that stores an image's ID next to the binaries that were extracted from it."""
 EXTRACT = (
     IDENTITY
     + hashing.WRITE
@@ -59,12 +59,19 @@ async def extract(
     *,
     pull: bool,
 ) -> list[str]:
-    """Write an image's programs into a new directory of the host; return those that it lacks. It is
-    pulled where the host has none of that name, or where `pull` says so. Raises `StepFailed`
-    unless the program `component` is among them, and the image has no other of that name."""
-    given = [image, component, directory, "pull" if pull else "", *programs]
-    order = ["/bin/sh", "-c", EXTRACT, "sh", *given]
-    return (await hosts.run(host, order, seconds=seconds)).split()
+    """Extract binaries from an image into a new directory on a host.
+
+    The image is pulled if the host does not have it or if `pull` is true.
+
+    Returns:
+        The names of the requested binaries that the image does not contain.
+
+    Raises:
+        StepFailed: The image lacks the `component` binary, or has a second file with that name.
+    """
+    arguments = [image, component, directory, "pull" if pull else "", *programs]
+    argv = ["/bin/sh", "-c", EXTRACT, "sh", *arguments]
+    return (await hosts.run(host, argv, seconds=seconds)).split()
 
 
 async def preferred_name(hosts: SshHosts, host: str, image: str) -> str:
@@ -82,30 +89,35 @@ async def preferred_name(hosts: SshHosts, host: str, image: str) -> str:
 
 
 async def same(hosts: SshHosts, host: str, image: str, directory: str) -> bool | None:
-    """Return whether the name still means the image whose programs lie in `directory`; None where
-    they came from none. Reads only."""
-    said = await hosts.ask(host, ["/bin/sh", "-c", COMPARE, "sh", image, directory, ""])
-    return said.strip() == "same" if said.strip() else None
+    """Return whether an image tag still refers to the image that was extracted to `directory`.
+
+    Returns None if the directory was not extracted from an image. Changes nothing on the host.
+    """
+    output = await hosts.ask(host, ["/bin/sh", "-c", COMPARE, "sh", image, directory, ""])
+    return output.strip() == "same" if output.strip() else None
 
 
 async def demand_same(
     hosts: SshHosts, host: str, image: str, directory: str, seconds: float
 ) -> None:
-    """Raise `StepFailed` unless a pod would start from the image whose programs lie in `directory`,
-    or they came from none. One that was removed is pulled."""
-    order = ["/bin/sh", "-c", COMPARE, "sh", image, directory, "pull"]
+    """Raise `StepFailed` if an image tag no longer refers to the image extracted to `directory`.
+
+    A removed image is pulled again. The check passes if the directory was not extracted from an
+    image.
+    """
+    argv = ["/bin/sh", "-c", COMPARE, "sh", image, directory, "pull"]
     try:
-        said = await hosts.run(host, order, seconds=seconds)
+        output = await hosts.run(host, argv, seconds=seconds)
     except StepFailed as error:
         raise StepFailed(
-            f"{image} was removed from {host} since it was staged, as kubelets do with unused "
-            f"images on a full disk, and cannot be pulled: {error}. Bring it there, then: pawl "
-            "resume."
+            f"{image} was removed from {host} after it was staged and cannot be pulled: {error}. "
+            "The kubelet removes unused images under disk pressure. Load the image on the host, "
+            "then run `pawl resume`."
         ) from error
-    if said.strip() == "other":
+    if output.strip() == "other":
         raise StepFailed(
-            f"{image} on {host} is not the image any more whose programs were compared with the "
-            "plan: somebody has given its name to another. Find out who, then: pawl resume."
+            f"the tag {image} on {host} now refers to a different image from the one that was "
+            "verified against the plan. Find out why the tag changed, then run `pawl resume`."
         )
 
 

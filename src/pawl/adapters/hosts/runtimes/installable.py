@@ -1,8 +1,8 @@
-"""Whether a host can install packages that lie there: its own tools are asked, and change nothing.
+"""Check that a host can install staged packages, with a dry run of its package manager.
 
-`dpkg -i` unpacks first and looks at dependencies afterwards. A kubelet whose kubernetes-cni is too
-old would then be down, and its package half installed. `rpm -U` refuses, but by then the kubelet
-has ended.
+`dpkg -i` unpacks a package before it checks dependencies. If kubernetes-cni is too old, the kubelet
+would be left stopped and its package half installed. `rpm -U` rejects the package, but only after
+pawl has already stopped the kubelet.
 """
 
 from __future__ import annotations
@@ -31,22 +31,28 @@ case $2 in
 	;;
 esac
 """
-"""With a directory as its argument, and the name of a package in it. No repository counts: what is
-not installed is missing."""
+"""A script that simulates installing all packages in a directory.
+
+Its arguments are the directory and the file name of one package. Repositories are ignored, so any
+dependency that is not installed is reported as missing.
+"""
 _OF_RPM = re.compile(r"^error: (.*)", re.MULTILINE | re.DOTALL)
 _LACKS = re.compile(r"^ (\S+) : (\w+: .*)$|^ {2,}(\w+: .*)$")
 
 
 def lacking(said: str, packages: frozenset[str]) -> Iterator[str]:
-    """Yield what `packages` lack, in the words of apt or rpm, out of the answer to `ASK`. What
-    others on the host lack does not hinder them."""
+    """Yield the unmet dependencies of `packages` from the apt or rpm output of `ASK`.
+
+    Unmet dependencies of other packages on the host are ignored, because they do not block the
+    installation.
+    """
     if errors := _OF_RPM.search(said):
         lines = (line.strip() for line in errors[1].splitlines())
         yield from (line for line in lines if line not in ("", "Failed dependencies:"))
         return
-    _, _, told = said.partition("unmet dependencies:\n")
+    _, _, details = said.partition("unmet dependencies:\n")
     package = ""
-    for line in told.splitlines():
+    for line in details.splitlines():
         found = _LACKS.match(line)
         if found is None:
             return

@@ -100,12 +100,13 @@ class Manifest:
     def grace(self) -> float | None:
         """The pod's terminationGracePeriodSeconds; None if it is not set."""
         value = _child(self._spec, _GRACE)
-        told = str(value.value) if isinstance(value, yaml.ScalarNode) else ""
-        return float(told) if told.isascii() and told.isdigit() and len(told) < 10 else None
+        text = str(value.value) if isinstance(value, yaml.ScalarNode) else ""
+        return float(text) if text.isascii() and text.isdigit() and len(text) < 10 else None
 
     @property
     def pulls(self) -> str:
-        """How each start pulls the image, "tag" or "digest"; "" if it uses the local image."""
+        """What every start pulls the image by: "tag", "digest", or "" if the local image is
+        used."""
         policy = _child(self._container, "imagePullPolicy")
         if policy is None or policy.value != "Always":
             return ""
@@ -144,14 +145,14 @@ class Manifest:
         A changed flag stays in its list. New flags go to the end of `args`, or of `command` if
         there are no `args`.
         """
-        wanted = normal(flags)
-        if wanted == self.flags:
+        new_flags = normal(flags)
+        if new_flags == self.flags:
             return self
         if self._uses_shell():
             raise self._error("a shell starts the component, so its flags cannot be edited")
         if _child(self._container, "<<") is not None:
             raise self._error("its container uses a YAML merge key")
-        values, added = self._align(list(wanted))
+        values, added = self._align(list(new_flags))
         expected = self._document()
         edits: list[_Edit] = []
         for field in dict.fromkeys(word.field for word in self._words):
@@ -161,7 +162,7 @@ class Manifest:
             edits += self._list_edits(field, items, appended, result)
             self._own(expected)[field] = result
         changed = self._edited(edits, expected, "its flags")
-        if changed.flags != wanted:
+        if changed.flags != new_flags:
             raise self._error("its flags would be parsed differently after the edit")
         return changed
 
@@ -276,7 +277,7 @@ class Manifest:
     def _document(self) -> dict[str, Any]:
         """Return the whole document with aliases expanded and scalars as (tag, text).
 
-        Of a duplicate key the last value counts, as it does for the kubelet.
+        If a key is duplicated, the last value wins, as it does for the kubelet.
         """
         remaining = _MAX_NODES
 
@@ -317,8 +318,8 @@ class Manifest:
                 and isinstance(image, yaml.ScalarNode)
                 and 0 < len(words) == len(items)
             ):
-                if sum(len(word.value) + 1 for word in words) > LONGEST:  # by aliases
-                    raise self._error(f"its command has more than {LONGEST:,} letters")
+                if sum(len(word.value) + 1 for word in words) > LONGEST:  # possible with aliases
+                    raise self._error(f"its command has more than {LONGEST:,} characters")
                 return position, container, image, words
         raise self._error(f"it has no container {self.component} with an image and a command")
 

@@ -1,9 +1,8 @@
-"""Static pods of a host as facts: the manifest says what is to run, the container runtime what
-does.
+"""Derive static pod facts from manifests (desired state) and the container runtime (actual).
 
-Read are the JSON answers of `crictl ps -a` and `crictl images` (types.proto of k8s.io/cri-api).
-Only containers of the pod that the kubelet makes of the manifest count: "kube-apiserver-NODE" in
-kube-system. Whoever may make a pod of that name there owns the cluster already.
+The input is the JSON output of `crictl ps -a` and `crictl images` (types.proto in k8s.io/cri-api).
+Only containers of the pod that the kubelet creates from the manifest are considered, such as
+"kube-apiserver-NODE" in kube-system. Anyone who can create such a pod already controls the cluster.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ class _Metadata(msgspec.Struct):
 
 
 class Container(msgspec.Struct, rename="camel"):
-    """A container; `created_at` is in nanoseconds since the epoch, as text."""
+    """A container from `crictl ps`. `created_at` is Unix time in nanoseconds, as a string."""
 
     metadata: _Metadata = msgspec.field(default_factory=_Metadata)
     image_ref: str = ""
@@ -42,12 +41,12 @@ class Container(msgspec.Struct, rename="camel"):
 
     @property
     def since(self) -> float:
-        """Seconds since the epoch at which it was made."""
+        """The container's creation time as a Unix timestamp in seconds."""
         return int(self.created_at) / 1e9 if self.created_at.isdigit() else 0.0
 
 
 class Image(msgspec.Struct, rename="camel"):
-    """An image that lies on the host, with all its names."""
+    """A container image on the host, with all its tags and digests."""
 
     id: str = ""
     repo_tags: list[str] = []
@@ -63,27 +62,29 @@ class _Images(msgspec.Struct):
 
 
 class Seen:
-    """What the container runtime said; nothing where it did not answer."""
+    """The containers and images that the container runtime reported; empty if the query failed."""
 
     def __init__(self, containers: str, images: str, *, queried: bool = True) -> None:
-        """Both are JSON in base64. `queried` is false on a host without a runtime client."""
+        """Decode base64-encoded crictl JSON. `queried` is false if the host has no CRI client."""
         self.queried = queried
         self.containers = _decoded(containers, _Containers).containers
         self.images = _decoded(images, _Images).images
 
     def of(self, component: str, node: str) -> list[Container]:
         """Return the containers of a static pod, the newest first."""
-        mine = [
+        matching = [
             c
             for c in self.containers
             if c.labels.get(_CONTAINER) == component and c.labels.get(_POD) == f"{component}-{node}"
         ]
-        return sorted(mine, key=lambda c: c.since, reverse=True)
+        return sorted(matching, key=lambda c: c.since, reverse=True)
 
     def version(self, container: Container, wanted: str) -> str:
-        """Return the release that a container runs, by the tags of its image; "" if none tells. Of
-        an image with several tags `wanted`, the one in the manifest, counts first; it alone tells
-        of an image that was pulled by its digest."""
+        """Return the version that a container runs, based on its image's tags; "" if unknown.
+
+        If the image has several tags, the manifest's reference `wanted` takes precedence. That
+        reference is also the only source of the version for an image that was pulled by digest.
+        """
         digest = digest_of(wanted)
         for image in self.images:
             if container.image_ref in (image.id, *image.repo_tags, *image.repo_digests):
@@ -106,15 +107,17 @@ def facts_of(
 ) -> dict[str, Any]:
     """Return the fields of `Installed` for a static pod.
 
-    `text` is its manifest. `placed` has the time of its last change for each manifest that lies in
-    the kubelet's directory; of others the kubelet ends the pod.
+    Args:
+        text: The pod's manifest.
+        placed: The time of the last change of each manifest in the kubelet's directory, by
+            component. The kubelet stops pods whose manifest is not there.
     """
     found = seen.of(component, node)
-    runs = next((c for c in found if c.state == RUNNING), None)
+    running = next((c for c in found if c.state == RUNNING), None)
     facts: dict[str, Any] = {
         "pod": True,
         "logs": f"tail /var/log/pods/kube-system_{component}-*/{component}/*.log",
-        "since": runs.since if runs else placed.get(component, 0.0),
+        "since": running.since if running else placed.get(component, 0.0),
     }
     try:
         manifest = Manifest(text, component)
@@ -124,21 +127,24 @@ def facts_of(
         image = manifest.image
         facts |= {"chosen": manifest.version, "flags": manifest.flags, "grace": manifest.grace}
         facts["pulls"] = manifest.pulls
-    if runs:
-        facts["runs"] = seen.version(runs, image)
+    if running:
+        facts["runs"] = seen.version(running, image)
     elif not seen.queried and component in placed:
         facts["runs"] = facts.get("chosen", "")  # the manifest is the only evidence (PAWL-H030)
     if component in placed:
-        facts["state"] = "up" if runs or not seen.queried else "starting"
+        facts["state"] = "up" if running or not seen.queried else "starting"
         facts["restarts"] = _restarts(found, placed[component])
     else:
-        facts["state"] = "stopping" if runs else "down"
+        facts["state"] = "stopping" if running else "down"
     return facts
 
 
 def _restarts(found: list[Container], placed: float) -> int:
-    """Return how often the pod's container was started again since its manifest was placed.
-    Attempts are counted on from those of an equal manifest before."""
+    """Return the number of container restarts since the pod's manifest was installed.
+
+    The kubelet's attempt counter continues from an earlier, identical manifest, so those earlier
+    attempts are subtracted.
+    """
     since = [c.metadata.attempt for c in found if c.since >= placed]
     before = [c.metadata.attempt + 1 for c in found if c.since < placed]
     return max(since) - min([*since, max(before, default=0)]) if since else 0

@@ -1,13 +1,13 @@
-"""`Runtime` for clusters made by kubeadm: static pods, and a kubelet from a package.
+"""The `Runtime` for kubeadm clusters, with static pods and a kubelet from a package.
 
-A static pod is stopped by taking its manifest out of the kubelet's directory, changed while it is
-away, and started by putting it back in one rename. So the old pod has ended before the new one is
-asked for: a manifest that is changed in place leaves the kubelet waiting for up to 40 s
+pawl stops a static pod by moving its manifest out of the kubelet's directory, edits the manifest
+there, and starts the pod by moving it back atomically. The old pod has therefore terminated before
+the new one is created. Editing a manifest in place delays the kubelet by up to 40 s
 (docs/benchmarks.md).
 
-The host pulls images itself, from where its container runtime has them. The programs in them are
-taken out, compared with the plan's SHA-256 and asked about flags before anything stops: the
-official images hold the released files.
+Each host pulls images through its own container runtime. Before anything is stopped, pawl extracts
+the binaries, verifies them against the plan's SHA-256 checksums and validates the flags with them.
+This works because the official images contain the released binaries.
 """
 
 from __future__ import annotations
@@ -34,25 +34,33 @@ from pawl.ports.hosts import Delivery, Release, StagedFile
 
 POLL_SECONDS = 0.2
 ENDED_SECONDS = 2.0
-"""From the end of a pod's container until its kubelet has done with the pod. A manifest that comes
-back sooner is looked at only 10 to 15 s later (measured, docs/benchmarks.md)."""
+"""Seconds that the kubelet needs to clean up a static pod after its container exits.
+
+If the manifest is restored sooner, the kubelet picks it up only 10 to 15 s later (measured,
+docs/benchmarks.md).
+"""
 START_SECONDS = 90.0
-"""Until the kubelet has made a pod's sandbox and container: 1 to 3 s in the lab, 37 s were seen
-while its API server did not answer."""
+"""Seconds to wait for the kubelet to create a static pod's sandbox and container.
+
+This took 1 to 3 s in a test cluster, and 37 s while the kubelet's API server was unresponsive.
+"""
 _CRICTL = f"""\
 {ENDPOINT}component=$1 pod=$2
 shift 2
-running() {{ # the ids of its running containers
+running() {{ # print the IDs of the running containers of the pod
 	crictl ps -q --state Running --label io.kubernetes.pod.namespace=kube-system \\
 		--label "io.kubernetes.pod.name=$pod" --label "io.kubernetes.container.name=$component"
 }}
-pid() {{ # of its main process, on the host
+pid() {{ # print the host PID of the main process of the container
 	id=$(running | head -n 1)
 	[ -z "$id" ] || crictl inspect --output go-template --template '{{{{.info.pid}}}}' "$id"
 }}
 """
-"""With the component and the name of its pod. By the pod it is told from others of that name in
-kube-system: a second scheduler, say."""
+"""The prelude of scripts that inspect a static pod. It takes a component and a pod name.
+
+The pod name distinguishes the container from others with the same name in kube-system, such as a
+second scheduler.
+"""
 RUNNING = f"{_CRICTL}running\n"
 ENDED = f"""\
 {_CRICTL}pid=$(pid) tenths=0
@@ -62,13 +70,15 @@ while [ -n "$pid" ] && [ -e "/proc/$pid" ] && [ "$tenths" -lt 50 ]; do
 done
 running
 """
-"""As `RUNNING`, after up to 5 s in which it ends. Each `crictl` takes CPU from a component that is
-about to end, so the kernel is asked."""
+"""A script that waits up to 5 s for a pod's process to exit, then lists running containers.
+
+It polls /proc, because each `crictl` call takes CPU time from the component that is shutting down.
+"""
 PROGRAM = f"""\
 {hashing.DIGEST}{_CRICTL}pid=$(pid)
 [ -z "$pid" ] || digest <"/proc/$pid/exe"
 """
-"""Through /proc the bytes are those that run, whatever the image is called."""
+"""A script that hashes a pod's running binary through /proc, regardless of the image tag."""
 IN_CONTAINER = f"""\
 {hashing.DIGEST}{_CRICTL}pid=$(pid)
 [ -n "$pid" ] || exit 0
@@ -86,7 +96,10 @@ for name; do
 done 2>/dev/null
 ls
 """
-"""What lies in no package, or in one of another kind, is not there afterwards."""
+"""A script that extracts binaries from .deb packages and lists the directory.
+
+A binary is skipped if it has no package, or if its package has another format.
+"""
 
 
 class StaticPods:
@@ -98,7 +111,8 @@ class StaticPods:
         self._timeouts = timeouts
         self._units = Units(hosts, layout, timeouts)
         self._ended: dict[tuple[str, str], float] = {}
-        """When the container of a pod was seen to have ended, by host and component."""
+        """The monotonic time at which each pod's container was seen to exit, by host and
+        component."""
         self._images: dict[tuple[str, str], str] = {}
         """The results of `images.preferred_name`, by host and image."""
 
@@ -120,9 +134,9 @@ class StaticPods:
             return
         image = await self._image(host, await self._manifest(host, component), version)
 
-        async def take_out(directory: str) -> None:
+        async def extract_binaries(directory: str) -> None:
             names, seconds = [f.name for f in files], self._timeouts.stage
-            for pull in (False, True):  # where other bytes lie there, the registry may have others
+            for pull in (False, True):  # on a checksum mismatch, pull the image and retry
                 lacks = await images.extract(
                     self._hosts, host, image, component, directory, names, seconds, pull=pull
                 )
@@ -132,54 +146,56 @@ class StaticPods:
             for file in (f for f in files if f.name in lacks):
                 if file.path is None:
                     raise StepFailed(
-                        f"{image} has no program {file.name}, and this machine no copy of it: pawl "
-                        f"artifact fetch {component} {version}. Then: pawl resume."
+                        f"{image} does not contain {file.name}, and there is no local copy. Run "
+                        f"`pawl artifact fetch {component} {version}`, then `pawl resume`."
                     )
                 await self._hosts.send(host, file.path, posixpath.join(directory, file.name))
 
         same = await images.same(self._hosts, host, image, self._directory(component, version))
-        await self._units.lay(host, component, version, files, epoch, take_out, anew=not same)
+        await self._units.lay(
+            host, component, version, files, epoch, extract_binaries, anew=not same
+        )
 
     async def _bring(
         self, host: str, component: str, directory: str, files: Sequence[StagedFile]
     ) -> None:
-        """Send the files into a new directory of the host, but not the programs that it can take
-        out of their packages there."""
+        """Upload files to a new directory on a host, except binaries it can extract from
+        packages."""
         packages = [f for f in files if f.name.endswith(PACKAGES)]
         others = [f for f in files if f not in packages]
         if packages:
             await self._units.bring(host, component, directory, packages)
             argv = ["/bin/sh", "-c", UNPACK, "sh", directory, *(f.name for f in others)]
-            there = (await self._hosts.run(host, argv, seconds=self._timeouts.stage)).split()
-            others = [f for f in others if f.name not in there]
+            extracted = (await self._hosts.run(host, argv, seconds=self._timeouts.stage)).split()
+            others = [f for f in others if f.name not in extracted]
         if others:
             await self._units.bring(host, component, directory, others)
 
     async def _installable(
         self, host: str, component: str, version: str, directory: str, files: Sequence[StagedFile]
     ) -> None:
-        """Raise `StepFailed` where packages in a directory of the host need what it lacks."""
+        """Raise `StepFailed` if the packages staged on a host have unmet dependencies."""
         names = [f.name for f in files if f.name.endswith(PACKAGES)]
         if not names:
             return
         packages = frozenset(name.rpartition(".")[0] for name in names)
         argv = ["/bin/sh", "-c", installable.ASK, "sh", directory, names[0]]
-        said = await self._hosts.run(host, argv, seconds=self._timeouts.stage)
-        if lacking := "; ".join(installable.lacking(said, packages)):
+        output = await self._hosts.run(host, argv, seconds=self._timeouts.stage)
+        if lacking := "; ".join(installable.lacking(output, packages)):
             raise StepFailed(
                 f"the packages of {component} {version} cannot be installed on {host}: {lacking}. "
-                "Install that there first, then: pawl resume."
+                "Install the missing dependencies on the host, then run `pawl resume`."
             )
 
     async def sums(self, host: str, component: str, version: str) -> Sums:
-        laid = await self._units.sums(host, component, version)
-        if laid or not self._layout.is_pod(component):
-            return laid
+        staged = await self._units.sums(host, component, version)
+        if staged or not self._layout.is_pod(component):
+            return staged
         if (await self._manifest(host, component)).version != version:
             return {}
         names = COMPONENTS[component].binaries
-        said = await self._ask(host, component, IN_CONTAINER, *names, seconds=hashing.SECONDS)
-        return hashing.parsed(said)
+        output = await self._ask(host, component, IN_CONTAINER, *names, seconds=hashing.SECONDS)
+        return hashing.parsed(output)
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
         if not self._layout.is_pod(component):
@@ -197,20 +213,20 @@ class StaticPods:
         self, host: str, component: str, version: str, flags: Sequence[str]
     ) -> tuple[str, ...]:
         if self._layout.variable_of(component) == KUBEADM_FLAGS[1]:
-            # Its unit names the file, kubeadm-flags.env does not.
+            # The unit passes --config; kubeadm-flags.env does not include it.
             flags = (*kubeadm_flags.left(flags, version), f"--config={KUBELET_CONFIG}")
-        said = await self._units.accepts_flags(host, component, version, flags)
-        if self._layout.is_pod(component):  # its files are where its manifest mounts them
-            return tuple(filter(None, map(flagcheck.wherever_asked, said)))
-        return said
+        output = await self._units.accepts_flags(host, component, version, flags)
+        if self._layout.is_pod(component):  # the pod's file paths exist only in its container
+            return tuple(filter(None, map(flagcheck.wherever_asked, output)))
+        return output
 
     async def switch(self, host: str, release: Release, epoch: int) -> None:
         component, version = release.component, release.version
         directory = self._directory(component, version)
-        sums = hashing.listed(release.files)
+        checksums = hashing.listed(release.files)
         if self._layout.is_pod(component):
             await self._hosts.guarded(
-                host, epoch, "commit", "", directory, stdin=sums, timeout=hashing.SECONDS
+                host, epoch, "commit", "", directory, stdin=checksums, timeout=hashing.SECONDS
             )
             manifest = await self._manifest(host, component)
             changed = manifest.with_image(await self._image(host, manifest, version))
@@ -223,8 +239,8 @@ class StaticPods:
         packages = [name for name in sorted(release.files) if name.endswith(PACKAGES)]
         if not packages:
             raise StepFailed(
-                f"the plan knows no package of {component} {version} for {host}: set "
-                "`artifacts.packages` to where it lies, and make a new plan."
+                f"the plan has no package of {component} {version} for {host}: set "
+                "`artifacts.packages` to a repository that has it, and create a new plan."
             )
         await self._hosts.guarded(
             host,
@@ -232,7 +248,7 @@ class StaticPods:
             "package",
             directory,
             *packages,
-            stdin=sums,
+            stdin=checksums,
             timeout=self._timeouts.stage,
         )
 
@@ -259,14 +275,19 @@ class StaticPods:
         if not self._layout.is_pod(component):
             await self._units.stop(host, component, timeout, epoch, back_to=back_to, since=since)
             return
-        path, ran = self._layout.flags_file(component), back_to.version if back_to else ""
-        await self._hosts.guarded(host, epoch, "park", component, path, ran, since=since)
+        path, previous_version = (
+            self._layout.flags_file(component),
+            back_to.version if back_to else "",
+        )
+        await self._hosts.guarded(
+            host, epoch, "park", component, path, previous_version, since=since
+        )
         if await self._until(host, component, runs=False, seconds=timeout):
             self._ended[host, component] = time.monotonic()
             return
         raise Temporary(
-            f"the pod of {component} on {host} still runs {timeout:g} s after its manifest was "
-            "taken away; see `journalctl -u kubelet` there",
+            f"the {component} pod on {host} is still running {timeout:g} s after its manifest was "
+            "removed; check `journalctl -u kubelet` on the host",
             delay=5.0,
         )
 
@@ -295,18 +316,18 @@ class StaticPods:
             )
 
     async def _until(self, host: str, component: str, *, runs: bool, seconds: float) -> bool:
-        """Wait until the component's container runs, or none does; return whether it came so."""
+        """Wait until the container is running (or stopped, if not `runs`); False on timeout."""
         end = time.monotonic() + seconds
         while True:
-            said = await self._ask(host, component, RUNNING if runs else ENDED)
-            if bool(said.strip()) == runs:
+            output = await self._ask(host, component, RUNNING if runs else ENDED)
+            if bool(output.strip()) == runs:
                 return True
             if time.monotonic() >= end:
                 return False
             await asyncio.sleep(POLL_SECONDS)
 
     async def _demand_compared(self, host: str, manifest: Manifest) -> None:
-        """Raise `StepFailed` where the pod would start from another image than was compared."""
+        """Raise `StepFailed` if the manifest's image differs from the one that pawl verified."""
         directory = self._directory(manifest.component, manifest.version)
         await images.demand_same(self._hosts, host, manifest.image, directory, START_SECONDS)
 
@@ -318,38 +339,38 @@ class StaticPods:
         return self._images[host, image]
 
     def _directory(self, component: str, version: str) -> str:
-        """Return where the programs of a release lie on a host."""
+        """Return the directory on a host that contains the binaries of a component version."""
         return posixpath.join(self._layout.root, component, version)
 
     async def _ask(
         self, host: str, component: str, script: str, *more: str, seconds: float = 0.0
     ) -> str:
-        """Return what a script says that begins with `_CRICTL`."""
+        """Run a read-only script that starts with the `_CRICTL` prelude, and return its output."""
         node = (await self._hosts.connections.inventory.find(host)).node_name
         argv = ["/bin/sh", "-c", script, "sh", component, f"{component}-{node}", *more]
         return await self._hosts.ask(host, argv, seconds=seconds)
 
     async def _manifest(self, host: str, component: str) -> Manifest:
-        """Return the manifest that a start takes: one that was changed, else the one in place."""
+        """Return the manifest for the pod's next start: the edited copy, or else the active
+        file."""
         for path in (self._kept(component, "pod"), self._layout.flags_file(component)):
             if text := await self._hosts.read_file(host, path):
                 return Manifest(text, component)
         raise StepFailed(
-            f"{component} has no manifest in {self._layout.manifests} on {host}: is "
-            "`layout.manifests` the kubelet's staticPodPath?"
+            f"{component} has no manifest in {self._layout.manifests} on {host}. Check that "
+            "`layout.manifests` matches the kubelet's staticPodPath."
         )
 
     async def _change(self, host: str, before: Manifest, after: Manifest, epoch: int) -> None:
-        """Write the manifest that a start takes. The one that runs is never changed in its
-        place."""
+        """Save the manifest for the pod's next start, without modifying the active manifest."""
         component = before.component
         await self._hosts.guarded(
             host, epoch, "keep", component, self._layout.flags_file(component)
         )
         if after.text != before.text:
-            next_one = self._kept(component, "pod")
-            await self._hosts.write_file(host, next_one, before.text, after.text, epoch)
+            staged_path = self._kept(component, "pod")
+            await self._hosts.write_file(host, staged_path, before.text, after.text, epoch)
 
     def _kept(self, component: str, which: str) -> str:
-        """Return where guard.sh has the manifest that a start takes ("pod"), or took ("before")."""
+        """Return the path at which guard.sh saves the next ("pod") or old ("before") manifest."""
         return f"{self._layout.epoch}.stopped/{component}/{which}.yaml"

@@ -1,9 +1,9 @@
-"""`Runtime` for components that are systemd units with binaries of their own.
+"""The `Runtime` for components that run as systemd units from standalone binaries.
 
-Each version lies in a directory of its own below `layout.root`, a link `current` names the one that
-the unit starts, and its flags stand in an environment file (docs/configuration.md, "layout"). Where
-the unit starts a plain file instead (`layout.programs`), that file is replaced, and what it was is
-kept in such a directory.
+Each version has its own directory under `layout.root`. The `current` link points to the version
+that the unit starts, and an environment file contains the flags (docs/configuration.md, "layout").
+If the unit starts a regular file instead (`layout.programs`), pawl replaces that file and saves the
+previous binary in a version directory.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from pawl.ports.hosts import Delivery, Release, StagedFile
 
 POLL_SECONDS = 0.1
 PROBE_SECONDS = 60.0
-"""For a binary that is asked about flags: 0.2 s on an idle core, with its file in memory."""
+"""The timeout for validating flags with a binary. It takes 0.2 s on an idle core when cached."""
 START_SECONDS = 60.0
-"""Until a start that was ordered has its turn, where systemd and the disk are busy."""
+"""Seconds to wait for systemd to run a queued start job when systemd or the disk is busy."""
 COPY = """\
 set -eu
 place=$1 into=$2
@@ -58,15 +58,21 @@ while [ -e "/proc/$pid" ] && [ "$turns" -lt 20 ]; do
 	turns=$((turns + 1))
 done
 """
-"""Waits up to a second for the end of a unit's process. The kernel is asked, because each
-`systemctl` takes 15 ms of a processor from a component that is about to end."""
+"""A script that waits up to one second for a unit's main process to exit.
+
+It polls /proc, because each `systemctl` call takes 15 ms of CPU time from the component that is
+shutting down.
+"""
 KILLED = (-1, 124)
-"""`Ran.code` where `timeout` had to end the command: that of GNU takes the SIGKILL itself too, and
-that of uutils (Ubuntu since 25.10) says 124."""
+"""The values of `Ran.code` that mean `timeout` killed the command.
+
+GNU timeout is itself killed by the SIGKILL (-1). The uutils version (Ubuntu 25.10 and later) exits
+with 124.
+"""
 
 
 class Units:
-    """`Runtime` over the guard of `hosts`."""
+    """The `Runtime` for systemd units. It makes changes through the guard script on each host."""
 
     def __init__(
         self,
@@ -102,24 +108,30 @@ class Units:
         *,
         anew: bool = False,
     ) -> None:
-        """Lay a release below `layout.root`, unless it lies there and `anew` is not asked for.
-        `bring` puts its files into a new directory of the host; they are compared before they get
-        their place."""
+        """Stage a release under `layout.root` on a host, unless it is already staged.
+
+        Args:
+            bring: Puts the files in the given temporary directory on the host. They are verified
+                before they are moved to their final location.
+            anew: Stage the release even if it is already there.
+        """
         final = self._directory(component, version)
         directory = posixpath.dirname(final)
-        wanted = {f.name: f.sha256 for f in files}
-        sums = hashing.listed(wanted)
+        expected = {f.name: f.sha256 for f in files}
+        checksums = hashing.listed(expected)
         await self._hosts.guarded(host, epoch, "sweep", posixpath.join(directory, ".pawl-"))
-        if not anew and holds(await self._laid(host, component, version), wanted):
+        if not anew and holds(await self._laid(host, component, version), expected):
             seconds = hashing.SECONDS
-            await self._hosts.guarded(host, epoch, "commit", "", final, stdin=sums, timeout=seconds)
+            await self._hosts.guarded(
+                host, epoch, "commit", "", final, stdin=checksums, timeout=seconds
+            )
             return
-        # By its epoch nobody else writes there, and a second try takes no more of the disk.
+        # The epoch makes the path unique to this process, and a retry reuses the same disk space.
         upload = posixpath.join(directory, f".pawl-{version}-{epoch}")
         try:
             await bring(upload)
             await self._hosts.guarded(
-                host, epoch, "commit", upload, final, stdin=sums, timeout=self._timeouts.stage
+                host, epoch, "commit", upload, final, stdin=checksums, timeout=self._timeouts.stage
             )
         except (Unreachable, Fenced):
             raise
@@ -130,24 +142,26 @@ class Units:
     async def bring(
         self, host: str, component: str, directory: str, files: Sequence[StagedFile]
     ) -> None:
-        """Put files into a new directory of the host: sent, or copied from where they run."""
-        program = self._layout.program_of(component)
-        if program and all(f.path is None for f in files):
+        """Upload files to a new directory on a host, or copy them from their installed location."""
+        binary = self._layout.program_of(component)
+        if binary and all(f.path is None for f in files):
             names = [f.name for f in files]
-            argv = ["/bin/sh", "-c", COPY, "sh", posixpath.dirname(program), directory, *names]
+            argv = ["/bin/sh", "-c", COPY, "sh", posixpath.dirname(binary), directory, *names]
             await self._hosts.run(host, argv, seconds=self._timeouts.stage)
             return
         for file in files:
             if file.path is None:
-                raise StepFailed(f"{file.name} lay on {host} and was changed meanwhile")
+                raise StepFailed(
+                    f"{file.name} was already staged on {host}, but has been modified since"
+                )
             await self._hosts.send(host, file.path, posixpath.join(directory, file.name))
 
     async def sums(self, host: str, component: str, version: str) -> Sums:
-        laid = await self._laid(host, component, version)
+        staged = await self._laid(host, component, version)
         if not self._layout.program_of(component):
-            return laid
-        now, placed = await self._placed(host, component)
-        return laid | placed if now == version else laid
+            return staged
+        installed_version, installed = await self._placed(host, component)
+        return staged | installed if installed_version == version else staged
 
     def _directory(self, component: str, version: str) -> str:
         """Return the directory of a release. Raises `StepFailed` if it is outside `layout.root`."""
@@ -156,28 +170,33 @@ class Units:
         return posixpath.join(self._layout.root, component, version)
 
     async def _laid(self, host: str, component: str, version: str) -> Sums:
-        """Return the sums of a version as it lies below `layout.root`."""
+        """Return the checksums of a version's files under `layout.root` on a host."""
         return await self.listed(host, self._directory(component, version))
 
     async def listed(self, host: str, directory: str) -> Sums:
-        """Return the sums of the files in a directory of the host."""
+        """Return the checksums of the files in a directory on a host."""
         argv = ["/bin/sh", "-c", hashing.LISTING, "sh", directory]
         return hashing.parsed(await self._hosts.ask(host, argv, seconds=hashing.SECONDS))
 
     async def _placed(self, host: str, component: str) -> tuple[str, Sums]:
-        """Return the version of the plain file that the unit starts, and the sums of the release's
-        programs beside it; "" and none where there is no such file."""
+        """Return the version of the regular file that a unit starts, and its release's checksums.
+
+        The checksums cover the release's binaries in the same directory. Returns ("", {}) if the
+        file does not exist.
+        """
         file = self._layout.program_of(component)
         names = RELEASED_WITH.get(component, (component,))
         argv = ["/bin/sh", "-c", PLACED, "sh", file, *names]
-        said, _, sums = (await self._hosts.ask(host, argv, seconds=hashing.SECONDS)).partition("\n")
-        version = reported(said.rpartition(" ")[2]) or ""
-        if said and not version:
+        version_output, _, checksums = (
+            await self._hosts.ask(host, argv, seconds=hashing.SECONDS)
+        ).partition("\n")
+        version = reported(version_output.rpartition(" ")[2]) or ""
+        if version_output and not version:
             raise StepFailed(
-                f"{file} on {host} does not tell its version, so pawl could not put it back: "
-                f"`{file} --version` says {line(said)!r}"
+                f"cannot determine the version of {file} on {host}, so pawl could not roll it "
+                f"back: `{file} --version` printed {line(version_output)!r}"
             )
-        return version, hashing.parsed(sums)
+        return version, hashing.parsed(checksums)
 
     async def has_image(self, host: str, component: str, version: str) -> bool:
         return True
@@ -191,34 +210,35 @@ class Units:
     ) -> tuple[str, ...]:
         binary = posixpath.join(self._directory(component, version), component)
         argv = ["env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/nonexistent"]
-        poison, given = flagcheck.probe_of(component, flags).poison, flags
+        stop_flags, given = flagcheck.probe_of(component, flags).poison, flags
         if flagsfile.apart(variable := self._layout.variable_of(component)):
-            # A flag that is given by both ways ends etcd at once.
-            others = [f for f in flags if name_of(f) not in map(name_of, poison)]
+            # etcd exits immediately if a setting is passed as both a flag and an environment
+            # variable.
+            others = [f for f in flags if name_of(f) not in map(name_of, stop_flags)]
             argv, given = [*argv, *flagsfile.assigned(variable, others)], ()
         argv += ["timeout", "-s", "KILL", str(int(self._probe_seconds))]
-        argv += [binary, *given, *poison]
-        ran = await self._hosts.connections.run(host, argv, timeout=self._probe_seconds + 5)
-        if ran.code in KILLED:
+        argv += [binary, *given, *stop_flags]
+        result = await self._hosts.connections.run(host, argv, timeout=self._probe_seconds + 5)
+        if result.code in KILLED:
             raise Unreachable(
-                f"{component} {version} on {host} did not say within {self._probe_seconds:g} s "
-                "whether it takes the flags in use"
+                f"{component} {version} on {host} did not finish validating the current flags "
+                f"within {self._probe_seconds:g} s"
             )
-        if ran.code in (126, 127):
+        if result.code in (126, 127):
             return (
-                f"{binary} cannot be run on {host}: {ran.said}. Is `layout.root` mounted noexec, "
-                "or does fapolicyd not trust what is there?",
+                f"{binary} cannot be run on {host}: {result.said}. Check whether `layout.root` is "
+                "mounted noexec or blocked by fapolicyd.",
             )
-        return flagcheck.complaints(component, flags, ran.code, f"{ran.out}\n{ran.err}")
+        return flagcheck.complaints(component, flags, result.code, f"{result.out}\n{result.err}")
 
     async def switch(self, host: str, release: Release, epoch: int) -> None:
         directory = posixpath.join(self._layout.root, release.component)
-        order = ["switch", directory, release.version]
+        command = ["switch", directory, release.version]
         if file := self._layout.program_of(release.component):
-            now, _ = await self._placed(host, release.component)
-            order = ["replace", *order[1:], posixpath.dirname(file), now]
+            installed_version, _ = await self._placed(host, release.component)
+            command = ["replace", *command[1:], posixpath.dirname(file), installed_version]
         await self._hosts.guarded(
-            host, epoch, *order, stdin=hashing.listed(release.files), timeout=hashing.SECONDS
+            host, epoch, *command, stdin=hashing.listed(release.files), timeout=hashing.SECONDS
         )
 
     async def set_flags(
@@ -226,11 +246,11 @@ class Units:
     ) -> None:
         path = self._layout.flags_file(component)
         text = await self._hosts.read_file(host, path)
-        wanted = flagsfile.rewrite(text or "", self._layout.variable_of(component), flags)
-        if wanted == text:
+        new_text = flagsfile.rewrite(text or "", self._layout.variable_of(component), flags)
+        if new_text == text:
             await self._hosts.claim(host, epoch)
             return
-        await self._hosts.write_file(host, path, text, wanted, epoch)
+        await self._hosts.write_file(host, path, text, new_text, epoch)
 
     async def stop(
         self,
@@ -243,24 +263,24 @@ class Units:
         since: float | None = None,
     ) -> None:
         unit = self._layout.unit_of(component)
-        order = ["stop", component, unit]
-        sums = hashing.listed(back_to.files) if back_to is not None else ""
+        command = ["stop", component, unit]
+        checksums = hashing.listed(back_to.files) if back_to is not None else ""
         if back_to is not None:
             directory = posixpath.join(self._layout.root, back_to.component)
-            order += [directory, back_to.version, self._layout.flags_file(back_to.component)]
-            order.append(posixpath.dirname(self._layout.program_of(back_to.component)))
-        await self._hosts.guarded(host, epoch, *order, stdin=sums, since=since)
+            command += [directory, back_to.version, self._layout.flags_file(back_to.component)]
+            command.append(posixpath.dirname(self._layout.program_of(back_to.component)))
+        await self._hosts.guarded(host, epoch, *command, stdin=checksums, since=since)
         end = time.monotonic() + timeout
         while True:
-            ends = ["/bin/sh", "-c", ENDS, "sh", unit]
-            await self._hosts.connections.ask(host, ends, timeout=self._hosts.call_seconds)
+            wait_argv = ["/bin/sh", "-c", ENDS, "sh", unit]
+            await self._hosts.connections.ask(host, wait_argv, timeout=self._hosts.call_seconds)
             state = await self._active_state(host, unit)
             if state in ("inactive", "failed"):
                 return
             if time.monotonic() >= end:
                 raise Temporary(
                     f"{unit} on {host} is still {state} {timeout:g} s after SIGTERM; "
-                    f"pawl never sends SIGKILL, see `journalctl -u {unit}` there",
+                    f"pawl never sends SIGKILL; check `journalctl -u {unit}` on the host",
                     delay=5.0,
                 )
             await asyncio.sleep(POLL_SECONDS)
@@ -276,22 +296,24 @@ class Units:
     ) -> None:
         unit = self._layout.unit_of(component)
         await self._hosts.guarded(host, epoch, verb, component, unit, timeout=seconds)
-        ordered = time.monotonic()
+        requested_at = time.monotonic()
         while True:
-            # "activating" with the process forked is enough: a Type=notify unit stays so until
-            # the component is ready, and a crash loop keeps going through it.
+            # "activating" is sufficient: a Type=notify unit stays in that state until the component
+            # is ready, and a crash-looping unit keeps returning to it.
             state = await self._active_state(host, unit)
             if state in ("active", "activating"):
                 return
             queued = state in ("inactive", "unknown")
-            patience = max(self._hosts.call_seconds, START_SECONDS if queued else 0.0)
-            if time.monotonic() >= ordered + patience:
+            wait_seconds = max(self._hosts.call_seconds, START_SECONDS if queued else 0.0)
+            if time.monotonic() >= requested_at + wait_seconds:
                 if state == "unknown":
-                    raise Temporary(f"systemd on {host} does not say how {unit} is.", delay=2.0)
-                raise StepFailed(f"{unit} on {host} is {state} after its start was ordered.")
+                    raise Temporary(
+                        f"systemd on {host} did not report the state of {unit}.", delay=2.0
+                    )
+                raise StepFailed(f"{unit} on {host} is {state} after `systemctl start`.")
             await asyncio.sleep(POLL_SECONDS)
 
     async def _active_state(self, host: str, unit: str) -> str:
         argv = ["systemctl", "show", "-p", "ActiveState", "--", unit]
-        ran = await self._hosts.connections.ask(host, argv, timeout=self._hosts.call_seconds)
-        return ran.out.strip().partition("=")[2] or "unknown"
+        result = await self._hosts.connections.ask(host, argv, timeout=self._hosts.call_seconds)
+        return result.out.strip().partition("=")[2] or "unknown"

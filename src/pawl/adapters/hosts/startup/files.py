@@ -14,14 +14,14 @@ from pawl.compat.lint.node import Node
 SCRIPT = resources.files("pawl.adapters.hosts.startup").joinpath("read.sh").read_text()
 EMPTY = Node(None, 0)
 _MAX_REQUESTS = 300
-"""Files per command. A control plane node needs about 40."""
+"""The maximum number of files to read per command. A control plane node needs about 40."""
 
 Mode = Literal["path", "text", "yaml", "pem", "drop-ins", "manifests", "unit"]
 
 
 @dataclass(frozen=True)
 class File:
-    """One answer of `read.sh`, whose header describes the fields."""
+    """One file as reported by `read.sh`. The script's header describes the fields."""
 
     path: str
     status: str = "unknown"
@@ -61,7 +61,7 @@ class File:
 
 
 class Files:
-    """A cache of answers that records which files were requested but not read yet.
+    """A cache of a host's files that also records which files were requested but not read yet.
 
     Files refer to other files, so the inspection is repeated until it requests nothing new.
     """
@@ -88,7 +88,7 @@ class Files:
         return [word for request in requests for word in request]
 
     def add(self, output: str) -> None:
-        """Store the answers in the output of `read.sh`."""
+        """Parse the output of `read.sh` and cache the files that it reports."""
         for row in output.split("\n"):
             match row.split("\t"):
                 case [mode, path, status, data, key]:

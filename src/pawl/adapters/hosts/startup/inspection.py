@@ -23,7 +23,7 @@ from pawl.model.text import line
 
 ADMIN_KUBECONFIG = "/etc/kubernetes/admin.conf"
 _MAX_ROUNDS = 6
-"""The longest chain is unit, process, configuration, kubeconfig, certificate."""
+"""The maximum depth of file references: unit, process, configuration, kubeconfig, certificate."""
 _MAX_OUTPUT = 8 << 20
 _CLIENTS = ("kubelet", "kube-controller-manager", "kube-scheduler")
 """The components whose API server address `Host.asks` records."""
@@ -57,7 +57,7 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
     """Return the host's facts with its certificates, manifests and startup problems.
 
     Raises:
-        Unreachable: The host did not answer, or its answer is malformed.
+        Unreachable: The host did not respond, or its output is malformed.
     """
     files, output, result = Files(), "", host
     for _ in range(_MAX_ROUNDS):
@@ -68,35 +68,37 @@ async def read(connections: Connections, host: Host, layout: LayoutConfig, timeo
             break
         argv = ["/bin/sh", "-s", "--", *requests]
         # One round runs openssl for each key, which takes longer than a poll on a busy host.
-        ran, _, _ = await connections.ask_timed(
+        response, _, _ = await connections.ask_timed(
             host.name, argv, timeout=3 * timeout, stdin=SCRIPT, most=_MAX_OUTPUT
         )
-        if not f"\n{ran.out}".rstrip().endswith("\nend"):
+        if not f"\n{response.out}".rstrip().endswith("\nend"):
             raise Unreachable(
-                f"Reading the startup files on {host.name} failed with exit code {ran.code}: "
-                f"{ran.said[-300:]}"
+                f"Reading the startup files on {host.name} failed with exit code {response.code}: "
+                f"{response.said[-300:]}"
             )
-        output = ran.out
+        output = response.out
     return result
 
 
 def inspect(host: Host, layout: LayoutConfig, files: Files) -> Host:
     """Return the host's facts as far as `files` has been read, and request further files."""
     inspectors, identity, api_trust, audit_log = [], None, None, None
-    has_pods = any(it.pod for it in host.installed)
-    for it in host.installed:
+    has_pods = any(installed.pod for installed in host.installed)
+    for installed in host.installed:
         # An inactive unit without flags is unused, such as kube-proxy on a host without a kubelet.
-        if it.component == "kubectl" or not (it.flags or it.up or it.by_pawl):
+        if installed.component == "kubectl" or not (
+            installed.flags or installed.up or installed.by_pawl
+        ):
             continue
-        inspector = Inspector(it.component, files)
+        inspector = Inspector(installed.component, files)
         inspectors.append(inspector)
-        launch = _launch(inspector, it, layout)
-        if it.component == "kubelet":
+        launch = _launch(inspector, installed, layout)
+        if installed.component == "kubelet":
             manifests = layout.manifests if has_pods else ""
             identity = kubelet.inspect(inspector, launch, host.hostname, manifests)
         else:
             _check_flags(inspector, launch)
-        if it.component == "kube-apiserver":
+        if installed.component == "kube-apiserver":
             api_trust = _api_server_trust(inspector, launch)
             _check_nested_files(inspector, launch)
             if inspector.mounts is not None and launch.text("audit-log-path").startswith("/"):

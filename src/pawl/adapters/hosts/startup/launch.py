@@ -55,12 +55,12 @@ class Launch:
 
 
 def from_flags(component: str, flags: Iterable[str], where: str) -> Launch:
-    """Return the launch for flags that one file defines."""
+    """Build a `Launch` from flags that are all defined in the file `where`."""
     return Launch(FlagUse(component=component, flag=flag, path=where) for flag in flags)
 
 
 def of_pod(inspector: Inspector, manifest: File) -> Launch:
-    """Return a static pod's launch, set the inspector's mounts, and check its hostPath volumes."""
+    """Return a static pod's startup flags, set the inspector's mounts, and check its volumes."""
     for volume in (manifest.document.get("spec", "volumes") or EMPTY).items():
         if volume.text("hostPath", "type") in _MUST_EXIST:
             inspector.read("path", volume.text("hostPath", "path"))
@@ -72,7 +72,7 @@ def of_pod(inspector: Inspector, manifest: File) -> Launch:
 
 
 def of_unit(inspector: Inspector, name: str) -> Launch | None:
-    """Return the launch of a systemd unit; None if its flags cannot be determined."""
+    """Return a systemd unit's startup flags, or None if they cannot be determined."""
     files, component = inspector.files, inspector.component
     properties: dict[str, list[str]] = {}
     for row in files.get("unit", name).text.splitlines():
@@ -104,7 +104,7 @@ def of_unit(inspector: Inspector, name: str) -> Launch | None:
 def _of_process(
     inspector: Inspector, properties: dict[str, list[str]], pre_start: list[str]
 ) -> Launch | None:
-    """Return the launch of the unit's running main process, if that is the component."""
+    """Return the flags of a unit's main process, or None if that process is not the component."""
     pid = next(iter(properties.get("MainPID", ())), "0")
     if not pid.isdigit() or pid == "0":
         return None

@@ -22,7 +22,7 @@ newline='
 encode() { base64 | tr -d '\n'; }
 answer() { printf '%s\t%s\t%s\t%s\t%s\n' "$1" "$2" "$3" "${4-}" "${5-}"; }
 
-readable() { # MODE PATH: answers for a file that cannot be read
+readable() { # MODE PATH: prints the status and fails if the file cannot be read
 	if [ ! -e "$2" ]; then
 		answer "$1" "$2" missing
 	elif [ -d "$2" ]; then

@@ -21,7 +21,7 @@ def fingerprint(certificate: x509.Certificate) -> str:
 
 
 def authority(certificate: x509.Certificate) -> Authority:
-    """Return how the certificates that a CA has issued refer to it."""
+    """Return a CA's subject and key ID, by which the certificates that it issues refer to it."""
     key_id = b""
     with suppress(x509.ExtensionNotFound, ValueError):
         extension = certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
