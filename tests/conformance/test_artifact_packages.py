@@ -165,13 +165,13 @@ def elsewhere(target: str) -> Iterator[str]:
 
 
 def test_a_redirect_does_not_leave_tls(tmp_path: Path) -> None:
-    why = r"mirror\.example would be asked without TLS"
+    why = r"refusing to download from mirror\.example without TLS"
     with elsewhere("http://mirror.example/") as address, pytest.raises(ArtifactError, match=why):
         fetch(tmp_path, packages=address)
 
 
 def test_signing_key_does_not_allow_a_redirect_to_public_http(tmp_path: Path) -> None:
-    why = r"mirror\.example would be asked without TLS"
+    why = r"refusing to download from mirror\.example without TLS"
     with elsewhere("http://mirror.example/") as address, pytest.raises(ArtifactError, match=why):
         fetch(tmp_path, packages=address, packages_key=str(tmp_path / "key"))
 
@@ -223,7 +223,7 @@ def test_a_signature_is_verified(
     owner, other = signers
     owner.signs(place, beside=beside)
     with release_place(place) as address:
-        with pytest.raises(ArtifactError, match="gpgv says"):
+        with pytest.raises(ArtifactError, match="gpgv failed"):
             fetch(tmp_path, packages=address, packages_key=str(other.text))
         right(fetch(tmp_path, packages=address, packages_key=str(owner.text)), place)
         shutil.rmtree(tmp_path / "cache")
@@ -239,7 +239,7 @@ def test_a_signed_index_that_was_changed(
     signed = (place / "InRelease").read_text()
     unsigned = f"SHA256:\n {'0' * 64} 1 Packages\n"
     for changed, why in (
-        (signed.replace("Origin: a", "Origin: no"), "gpgv says"),
+        (signed.replace("Origin: a", "Origin: no"), "gpgv failed"),
         (unsigned + signed, "not one clear-signed message"),
         (signed + unsigned, "not one clear-signed message"),
         (signed + signed, "not one clear-signed message"),
@@ -263,7 +263,7 @@ def test_a_release_file_that_only_holds_a_signed_one(
     (place / "Release.gpg").write_text(put)
     for text in (other, f"{other}{signed}"):
         (place / "Release").write_text(text)
-        with pytest.raises(ArtifactError, match="gpgv says"):
+        with pytest.raises(ArtifactError, match="gpgv failed"):
             fetch(tmp_path, packages=str(place), packages_key=str(signers[0].text))
 
 

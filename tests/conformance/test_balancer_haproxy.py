@@ -57,7 +57,7 @@ async def test_members_with_what_was_ordered_and_what_is_seen(rig: Rig) -> None:
 
 async def test_a_drain_on_an_old_look_is_not_ordered(rig: Rig) -> None:
     await until(rig, "cp-1", check="up")
-    with pytest.raises(Temporary, match="after the others were looked at"):
+    with pytest.raises(Temporary, match="the safety check expired"):
         await rig.balancer.drain("cp-1", 5, await rig.guard.uptime("lb") - 60.0)
     await until(rig, "cp-1", admin="ready", check="up")
     assert await rig.guard.claim("lb", 6) == ()
@@ -198,5 +198,5 @@ async def test_a_dead_balancer_is_unreachable(rig: Rig) -> None:
     rig.balancer._config = LoadBalancerConfig(host="lb", socket=f"{rig.directory}/gone.sock")
     with pytest.raises(Unreachable, match=r"runtime socket .*gone.sock on lb does not answer"):
         await rig.balancer.members()
-    with pytest.raises(Unreachable, match=r"\(nobody listens there\); is HAProxy running there"):
+    with pytest.raises(Unreachable, match=r"\(nothing is listening\); is HAProxy running there"):
         await rig.balancer.drain("cp-1", 1)

@@ -117,7 +117,7 @@ async def test_an_epoch_that_no_operator_has_had_is_told(
     if isinstance(refused.value, Fenced):
         assert (refused.value.host, refused.value.epoch) == ("h1", 3_000_000_000)
     else:
-        assert f"{layout.epoch} does not hold an epoch" in str(refused.value)
+        assert f"{layout.epoch} does not contain a valid epoch" in str(refused.value)
 
 
 async def test_two_clusters_share_a_host_and_its_lock(
@@ -135,7 +135,7 @@ async def test_two_clusters_share_a_host_and_its_lock(
     with Path(layout.epoch).with_name("lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         for one in (shop, bank):
-            with pytest.raises(Temporary, match="another pawl process is at work"):
+            with pytest.raises(Temporary, match="another pawl process holds the lock"):
                 await one.claim("h1", 70_000)
 
 
@@ -146,7 +146,7 @@ async def test_an_order_on_an_old_look_is_not_carried_out(
     systemd.says("masked")  # whatever comes that far fails
     now = await hosts.uptime("h1")
     for since in (now - 5.0, now + 5000.0):  # the host has been started anew since, in the second
-        with pytest.raises(Temporary, match="after the others were looked at"):
+        with pytest.raises(Temporary, match="the safety check expired"):
             await runtime.stop("h1", "etcd", 1, 20, since=since)
     hosts._timeouts = TimeoutConfig(check_ttl=600.0)
     with pytest.raises(StepFailed, match="masked"):
@@ -159,10 +159,10 @@ async def test_a_link_that_is_slower_than_the_setting_is_not_refused_for_ever(
     """Each order that came late gives the next one to this host more time, within a bound."""
     systemd.says("masked")  # whatever comes that far fails
     for refused in (True, True, False):
-        error, why = (Temporary, "looked at") if refused else (StepFailed, "masked")
+        error, why = (Temporary, "check expired") if refused else (StepFailed, "masked")
         with pytest.raises(error, match=why):
             await runtime.stop("h1", "etcd", 1, 20, since=await hosts.uptime("h1") - 2.5)
-    with pytest.raises(Temporary, match="looked at"):
+    with pytest.raises(Temporary, match="check expired"):
         await runtime.stop("h1", "etcd", 1, 20, since=await hosts.uptime("h1") - 60.0)
 
 
@@ -306,7 +306,7 @@ async def test_a_wrong_checksum_leaves_nothing_behind(
     runtime: Units, layout: LayoutConfig, tmp_path: Path
 ) -> None:
     file = msgspec.structs.replace(staged(tmp_path / "etcd", b"good"), sha256="0" * 64)
-    with pytest.raises(StepFailed, match="not what was approved"):
+    with pytest.raises(StepFailed, match="does not match the approved checksum"):
         await runtime.stage("h1", "etcd", "3.6.14", [file], 1)
     assert os.listdir(f"{layout.root}/etcd") == []
 
@@ -319,7 +319,7 @@ async def test_a_binary_that_is_too_slow_to_say_refuses_nothing(
     binary.write_text("#!/bin/sh\nexec sleep 300\n")
     binary.chmod(0o755)
     runtime = Units(hosts, layout, TimeoutConfig(), probe_seconds=1.0)
-    with pytest.raises(Unreachable, match=r"kubelet 1\.37\.0 on h1 did not say within 1 s"):
+    with pytest.raises(Unreachable, match=r"kubelet 1\.37\.0 on h1 did not finish .* within 1 s"):
         await runtime.accepts_flags("h1", "kubelet", "1.37.0", ())
 
 
@@ -331,7 +331,7 @@ async def test_a_place_from_which_nothing_may_run_is_told(
     binary.write_text("#!/bin/sh\n")
     binary.chmod(0o644)
     (said,) = await runtime.accepts_flags("h1", "kubelet", "1.37.0", ())
-    assert "Permission denied. Is `layout.root` mounted noexec" in said
+    assert "Permission denied. Check whether `layout.root` is mounted noexec" in said
 
 
 async def test_switch_is_one_rename_and_needs_the_version(
@@ -359,13 +359,13 @@ async def test_only_what_was_approved_is_switched_to(
     wanted = Release(component="etcd", version="3.6.14", files={f.name: f.sha256 for f in files})
     program, tool = (Path(layout.root, "etcd", "3.6.14", f.name) for f in files)
     program.write_bytes(b"etcd and more")
-    with pytest.raises(StepFailed, match="not what was approved"):
+    with pytest.raises(StepFailed, match="does not match the approved checksum"):
         await runtime.switch("h1", wanted, 1)
     program.write_bytes(b"etcd")
     tool.unlink()
-    with pytest.raises(StepFailed, match="not what was approved"):
+    with pytest.raises(StepFailed, match="does not match the approved checksum"):
         await runtime.switch("h1", wanted, 1)
-    with pytest.raises(StepFailed, match="not what was approved"):
+    with pytest.raises(StepFailed, match="does not match the approved checksum"):
         await runtime.switch("h1", msgspec.structs.replace(wanted, files={}), 1)
     assert os.readlink(f"{layout.root}/etcd/current") == "3.5.33"
     await runtime.stage("h1", "etcd", "3.6.14", files, 1)
@@ -443,7 +443,7 @@ async def test_flags_keep_mode_and_other_lines(runtime: Units, layout: LayoutCon
     await runtime.set_flags("h1", "kube-apiserver", ["--v=2", "--emulated-version=1.36"], 1)
     assert file.read_text() == "# ours\nFLAGS=--v=2 --emulated-version=1.36\nHTTPS_PROXY=x\n"
     assert file.stat().st_mode & 0o777 == 0o640
-    with pytest.raises(StepFailed, match="white space"):
+    with pytest.raises(StepFailed, match="whitespace"):
         await runtime.set_flags("h1", "kube-apiserver", ["--a=b c"], 1)
 
 
@@ -451,7 +451,7 @@ async def test_somebody_elses_edit_is_not_overwritten(
     hosts: SshHosts, runtime: Units, layout: LayoutConfig
 ) -> None:
     await runtime.set_flags("h1", "etcd", ["--name=a"], 1)
-    with pytest.raises(Temporary, match="changed by somebody else"):
+    with pytest.raises(Temporary, match="modified by another process"):
         await hosts.write_file("h1", layout.etcd_flags, "FLAGS=--old\n", "FLAGS=--new\n", 1)
     assert Path(layout.etcd_flags).read_text() == "FLAGS=--name=a\n"
 
@@ -468,7 +468,7 @@ async def test_a_file_that_did_not_arrive_as_a_whole_replaces_nothing(
     await runtime.set_flags("h1", "etcd", ["--name=a"], 1)
     before, after = "FLAGS=--name=a\n", "FLAGS=--name=b\n"
     args = (layout.etcd_flags, digest(before), digest(after))
-    with pytest.raises(Temporary, match="did not arrive as a whole"):
+    with pytest.raises(Temporary, match="was incomplete"):
         await hosts.guarded("h1", 1, "write", *args, stdin=arrived)
     assert Path(layout.etcd_flags).read_text() == before
     assert os.listdir(Path(layout.etcd_flags).parent) == ["etcd.env"]
@@ -488,7 +488,7 @@ async def test_a_link_to_a_file_stays_one(hosts: SshHosts, tmp_path: Path) -> No
 
 async def test_a_file_that_is_not_in_utf_8_is_left_alone(hosts: SshHosts, tmp_path: Path) -> None:
     (tmp_path / "haproxy.cfg").write_bytes("# für die API\n".encode("latin-1"))
-    with pytest.raises(StepFailed, match="is not in UTF-8"):
+    with pytest.raises(StepFailed, match="is not valid UTF-8"):
         await hosts.read_file("h1", str(tmp_path / "haproxy.cfg"))
 
 
@@ -549,7 +549,7 @@ async def test_an_order_that_nobody_waits_for_is_not_carried_out_later(
     hosts.call_seconds = 2.0
     with Path(layout.epoch).with_name("lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        with pytest.raises(Temporary, match="another pawl process is at work"):
+        with pytest.raises(Temporary, match="another pawl process holds the lock"):
             await runtime.switch("h1", release("kubelet", "1.37.0", b"k"), 1)
     assert os.readlink(f"{layout.root}/kubelet/current") == "1.36.0"
 
@@ -711,14 +711,14 @@ async def test_a_host_that_goes_down_tells_nothing_of_its_units(
     systemd.says("stopping", etcd="active")
     assert (await reader.read(H1)).reachable
     systemd.says("stopping", etcd="inactive")
-    with pytest.raises(Unreachable, match="going down"):
+    with pytest.raises(Unreachable, match="shutting down"):
         await reader.read(H1)
-    with pytest.raises(Temporary, match="going down"):
+    with pytest.raises(Temporary, match="shutting down"):
         await runtime.start("h1", "etcd", 20)
     systemd.says("silent")
-    with pytest.raises(Unreachable, match="does not answer"):
+    with pytest.raises(Unreachable, match="is not responding"):
         await reader.read(H1)
-    with pytest.raises(Temporary, match="does not answer"):
+    with pytest.raises(Temporary, match="is not responding"):
         await runtime.stop("h1", "etcd", 1, 20)
 
 
@@ -726,7 +726,7 @@ async def test_a_systemd_that_is_too_busy_for_an_order_is_asked_again(
     runtime: Units, systemd: Systemd
 ) -> None:
     systemd.says("busy")
-    with pytest.raises(Temporary, match=r"does not answer: .*Connection timed out"):
+    with pytest.raises(Temporary, match=r"is not responding: .*Connection timed out"):
         await runtime.stop("h1", "etcd", 1, 20)
     systemd.says("masked")
     with pytest.raises(StepFailed, match=r"systemctl start failed: .*is masked") as refused:

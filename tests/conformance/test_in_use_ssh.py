@@ -115,7 +115,7 @@ async def test_flags_lead_to_the_files_that_they_name(
     assert "s3cret" not in told
     assert "c2VjcmV0" not in told
     unread = {u.source.removeprefix(base): u.why for u in use.unread}
-    assert unread["/gone.yaml (audit policy of kube-apiserver)"] == "it is not there"
+    assert unread["/gone.yaml (audit policy of kube-apiserver)"] == "it does not exist"
     assert "line" in unread["/policy.yaml"]
     assert not any("none" in source for source in unread)
     assert f"{base}/kubelet.json" in reading.contents

@@ -100,7 +100,7 @@ def test_what_a_host_lacks_is_named_and_nothing_is_laid_there(
     files = [package(tmp_path, "kubelet", "kubernetes-cni (>= 1.9), dpkg (>= 99)")]
     wanted = (
         r"cannot be installed on h1: kubelet Depends: kubernetes-cni \(>= 1.9\) but.*; "
-        r"kubelet Depends: dpkg \(>= 99\) but .* Install that there first"
+        r"kubelet Depends: dpkg \(>= 99\) but .* Install the missing dependencies"
     )
     with (
         tempfile.TemporaryDirectory(dir="/dev/shm") as base,

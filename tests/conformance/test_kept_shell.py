@@ -116,7 +116,7 @@ async def test_a_shell_that_somebody_has_ended_is_replaced(connections: Connecti
 
 
 async def test_half_an_answer_is_none(connections: Connections) -> None:
-    with pytest.raises(Unreachable, match="h1 did not finish its answer"):
+    with pytest.raises(Unreachable, match="h1 returned incomplete output"):
         await connections.ask("h1", ["sh", "-c", "echo half; kill -KILL $PPID"], timeout=20)
     assert (await connections.ask("h1", ["echo", "back"], timeout=20)).out == "back\n"
 
@@ -125,7 +125,7 @@ async def test_half_an_answer_is_none(connections: Connections) -> None:
 async def test_an_answer_without_end_fills_no_memory(
     connections: Connections, argv: list[str]
 ) -> None:
-    with pytest.raises(Unreachable, match="does not stop talking"):
+    with pytest.raises(Unreachable, match="exceeded the limit"):
         await connections.ask("h1", argv, timeout=60)
     assert (await connections.ask("h1", ["echo", "x"], timeout=20)).out == "x\n"
 

@@ -219,7 +219,7 @@ def test_another_transaction_is_waited_for_with_an_end(
         ends.start()
         done = machine.install(NEW)
         ends.cancel()
-    why = "another package manager is at work there\n" if ended else ""
+    why = "another package manager is running on the host\n" if ended else ""
     assert (done.returncode, done.stderr) == (ended, why)
     there = machine.run("rpm", "-q", "--qf", "%{VERSION}", "kubelet").stdout
     assert there == (OLD if ended else NEW)

@@ -56,7 +56,7 @@ async def test_a_login_has_its_own_deadline(server: SshConfig) -> None:
     port = silent.sockets[0].getsockname()[1]
     connections = Connections(replace(server, port=port), Inventory([H1]), login=0.2)
     async with silent, asyncio.timeout(30):
-        with pytest.raises(Unreachable, match="took no login within"):
+        with pytest.raises(Unreachable, match="login timed out after"):
             await connections.run("h1", ["true"], timeout=300)
 
 
@@ -117,7 +117,9 @@ async def test_a_host_that_takes_no_ed25519_is_offered_the_next_key(tmp_path: Pa
         done = subprocess.run(argv, capture_output=True, text=True, check=False)
         assert (done.stdout, done.stderr) == ("root\n", "")
         (mine / "id_ecdsa").unlink()
-        with pytest.raises(Unreachable, match="takes no ed25519 keys, but ecdsa and rsa") as caught:
+        with pytest.raises(
+            Unreachable, match="not accept ed25519 keys, only ecdsa and rsa"
+        ) as caught:
             await says_who(ssh)
         assert "ssh-keygen -t ecdsa" in str(caught.value)
 
@@ -138,7 +140,9 @@ async def test_a_host_says_which_types_of_keys_it_takes(tmp_path: Path) -> None:
     known.write_text(f"[127.0.0.1]:{port} {(tmp_path / 'host.pub').read_text()}")
     ssh = SshConfig(port=port, key=str(tmp_path / "client"), known_hosts=str(known))
     async with server:
-        with pytest.raises(Unreachable, match="it takes no ed25519 keys, but ecdsa: ssh-keygen"):
+        with pytest.raises(
+            Unreachable, match="host does not accept ed25519 keys, only ecdsa: ssh-keygen"
+        ):
             await says_who(ssh)
 
 

@@ -119,9 +119,9 @@ async def test_an_image_that_was_removed_since_is_pulled_and_compared_again(
     assert await pods.has_image("h1", "etcd", "3.7.0")
     build.write_text("echo changed")
     assert not await pods.has_image("h1", "etcd", "3.7.0")
-    with pytest.raises(StepFailed, match=r"etcd:3\.7\.0-0 on h1 is not the image"):
+    with pytest.raises(StepFailed, match=r"etcd:3\.7\.0-0 on h1 now refers to a different image"):
         await pods.switch("h1", RELEASE, 1)
-    with pytest.raises(StepFailed, match="is not what was approved"):
+    with pytest.raises(StepFailed, match="does not match the approved checksum"):
         await pods.stage("h1", "etcd", "3.7.0", FILES, 1)
     reader = HostReader(connections, layout, "/none", 10.0)
     assert (await reader.read(H1)).of("etcd").chosen == "3.6.14"
@@ -139,14 +139,14 @@ async def test_no_pod_starts_from_an_image_that_was_changed_at_the_last_moment(
     await pods.stop("h1", "etcd", 5.0, 1)
     await pods.switch("h1", RELEASE, 1)
     build.write_text("echo changed")
-    with pytest.raises(StepFailed, match=r"etcd:3\.7\.0-0 on h1 is not the image"):
+    with pytest.raises(StepFailed, match=r"etcd:3\.7\.0-0 on h1 now refers to a different image"):
         await pods.start("h1", "etcd", 1)
     assert not manifest.exists()
     build.unlink()
     await pods.start("h1", "etcd", 1)
     await pods.stop("h1", "etcd", 5.0, 1, back_to=RELEASE)
     build.write_text("echo changed")
-    with pytest.raises(StepFailed, match=r"etcd:3\.7\.0-0 on h1 is not the image"):
+    with pytest.raises(StepFailed, match=r"etcd:3\.7\.0-0 on h1 now refers to a different image"):
         await pods.revive("h1", "etcd", 2)
     assert not manifest.exists()
     build.unlink()
@@ -205,7 +205,7 @@ async def test_a_program_that_an_image_lacks_is_brought(
         StagedFile(name="etcd", path=None, sha256=etcd),
         StagedFile(name="etcdutl", path=tool, sha256=hashlib.sha256(b"a tool").hexdigest()),
     ]
-    with pytest.raises(StepFailed, match=r"etcd:3\.5\.21-0 has no program etcdutl"):
+    with pytest.raises(StepFailed, match=r"etcd:3\.5\.21-0 does not contain etcdutl"):
         await pods.stage("h1", "etcd", "3.5.21", [replace(f, path=None) for f in files], 1)
     await pods.stage("h1", "etcd", "3.5.21", files, 1)
     assert await pods.sums("h1", "etcd", "3.5.21") == {f.name: f.sha256 for f in files}
@@ -240,7 +240,7 @@ imagefsinfo*) echo '"fsId": {{"mountpoint": "{store}-images"}},' ;;
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
     etcd = hashlib.sha256((store / top / "diff/usr/local/bin/etcd").read_bytes()).hexdigest()
     files = [StagedFile(name=name, path=None, sha256=etcd) for name in ("etcd", "etcdutl")]
-    with pytest.raises(StepFailed, match="has no program etcdutl"):
+    with pytest.raises(StepFailed, match="does not contain etcdutl"):
         await pods.stage("h1", "etcd", "3.7.0", files, 1)
     await pods.stage("h1", "etcd", "3.7.0", files[:1], 1)
     assert await pods.sums("h1", "etcd", "3.7.0") == {"etcd": etcd}
@@ -290,7 +290,7 @@ async def test_an_image_that_would_start_another_program_than_is_compared(
     released = tmp_path / "etcd"
     released.write_text("#!/bin/sh\necho etcd Version: 3.7.0\n")
     pods = StaticPods(SshHosts(connections, layout, TimeoutConfig()), layout, TimeoutConfig())
-    with pytest.raises(StepFailed, match="may start another program than /usr/local/bin/etcd"):
+    with pytest.raises(StepFailed, match="may run a binary other than /usr/local/bin/etcd"):
         await pods.stage("h1", "etcd", "3.7.0", [replace(f, path=released) for f in FILES], 1)
     assert not await pods.sums("h1", "etcd", "3.7.0")
 

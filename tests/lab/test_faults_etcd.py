@@ -125,7 +125,7 @@ def test_the_connection_drops_after_the_command_ran(etcd_cluster: Cluster) -> No
     until_swapped(run, host)
     assert cluster.ssh(host, "ls /run/dropped"), "the connection was dropped"
     lost = [e["why"] for e in run.seen if e["event"] == "waiting" and "Retrying" in e["why"]]
-    assert any(f"the SSH connection to {host} broke" in why for why in lost), lost
+    assert any(f"the SSH connection to {host} was lost" in why for why in lost), lost
     intended = [e for e in run.seen if e["event"] == "effect-intended" and e["effect"] == "stop"]
     mine = [e for e in intended if e["target"].startswith(f"{host}/")]
     assert len(mine) == 1, "the stop had happened, and was found"

@@ -82,7 +82,7 @@ def test_a_wrong_checksum_of_one_binary_installs_nothing(
     planned = pawl.ended("plan", *WAY_THERE)
     assert planned.returncode == 4, "before anybody is asked for an approval"
     assert "etcdutl has SHA-256" in planned.stderr
-    assert "Nothing was taken from there" in planned.stderr
+    assert "No files were imported" in planned.stderr
     for member in MEMBERS:
         assert NEW not in cluster.ssh(member, "ls -A /opt/pawl/etcd")
     assert started(cluster) == before
@@ -222,7 +222,7 @@ def test_a_pawl_that_slept_for_a_minute_does_nothing_more(etcd_cluster: Cluster)
     run.go()
     assert run.finish() == BUSY, run.said()
     # It is told by whom it asks first: the host, or the Lease.
-    fenced = r"a newer pawl process has this cluster|[Tt]his process must stop"
+    fenced = r"a newer pawl process has taken over this cluster|[Tt]his process must stop"
     assert re.search(fenced, run.why()), (held, run.why())
     assert len(run.done("stop", "switch", "start")) == done
     assert started(cluster) == before

@@ -158,7 +158,7 @@ def test_a_script_with_its_own_checksum_is_neither_run_nor_taken(
     script = f"#!/bin/sh\ntouch {tmp_path}/ran\necho Kubernetes v{V}\n".encode()
     put(place[0], script)
     release = publish_kubernetes(tmp_path / "real", V, ["kubelet"], PLATFORM)
-    with pytest.raises(ArtifactError, match="is not what its project released"):
+    with pytest.raises(ArtifactError, match="does not match the published release"):
         fetched(tmp_path, official(tmp_path, place[1], release))
     with pytest.raises(ArtifactError, match=r"kubelet.sig does not exist.*SHA256SUMS"):
         fetched(tmp_path, official(tmp_path, place[1]))
@@ -166,7 +166,7 @@ def test_a_script_with_its_own_checksum_is_neither_run_nor_taken(
     (tmp_path / "mine" / "kubelet").write_bytes(script)
     with pytest.raises(ArtifactError, match="was released with"):
         fetched(tmp_path, LocalDirectory(tmp_path / "mine", known=known(release)))
-    with pytest.raises(ArtifactError, match="nothing vouches for it"):
+    with pytest.raises(ArtifactError, match="has no known checksum"):
         fetched(tmp_path, LocalDirectory(tmp_path / "mine", known=known()))
     write_sums(tmp_path / "mine")
     with pytest.raises(ArtifactError, match="not an ELF executable"):
@@ -185,7 +185,8 @@ def test_a_release_that_pawl_does_not_know_is_taken_when_it_is_signed(
 
 KUBELET = program("kubelet", V)
 LIES: dict[str, tuple[bytes, tuple[bytes, ...], str]] = {
-    "another file's signature": (KUBELET + b"!", AUTHORITY.signs(KUBELET), "of another file"),
+    "another file's signature": (
+        KUBELET + b"!", AUTHORITY.signs(KUBELET), "does not match the file"),
     "somebody else": (
         KUBELET, AUTHORITY.signs(KUBELET, identity="eve@example.com"), "signed by eve@example.com"),
     "the same name at another issuer": (
@@ -226,7 +227,7 @@ def test_etcd_without_a_known_checksum_is_refused_with_the_ways_out(
     tmp_path: Path, place: tuple[Path, str]
 ) -> None:
     release = publish_archive(place[0], "etcd", V, PLATFORM)
-    with pytest.raises(ArtifactError, match=r"knows no checksum.*artifacts\.local"):
+    with pytest.raises(ArtifactError, match=r"has no checksum.*artifacts\.local"):
         fetched(tmp_path, official(tmp_path, place[1]), "etcd")
     assert fetched(tmp_path, official(tmp_path, place[1], release), "etcd")
 
@@ -265,11 +266,11 @@ def test_checksum_file_of_a_mirror_is_not_trusted(
     digest = hashlib.sha256(forged.read_bytes()).hexdigest()
     forged.with_name("SHA256SUMS").write_text(f"{digest}  {forged.name}\n")
     forged.with_name(f"{forged.name}.sha256").write_text(digest)
-    with pytest.raises(ArtifactError, match=r"knows no checksum.*cannot be reached"):
+    with pytest.raises(ArtifactError, match=r"has no checksum.*cannot be reached"):
         fetched(tmp_path, official(tmp_path, place[1]), component)
     with (
         release_place(tmp_path / "origin") as origin,
-        pytest.raises(ArtifactError, match="is not what its project released"),
+        pytest.raises(ArtifactError, match="does not match the published release"),
     ):
         fetched(tmp_path, official(tmp_path, place[1], origin=origin), component)
 
@@ -309,7 +310,7 @@ def test_links_in_an_archive_lead_nowhere(tmp_path: Path, place: tuple[Path, str
     sums = Sums(
         project="etcd", version=V, platform=str(HERE), archive=f"sha512:{digest}", source="t"
     )
-    with pytest.raises(ArtifactError, match=r"holds no .*/etcd"):
+    with pytest.raises(ArtifactError, match=r"does not contain .*/etcd"):
         fetched(tmp_path, official(tmp_path, place[1], sums), "etcd")
     assert not list(tmp_path.rglob("outside"))
 
@@ -321,7 +322,7 @@ def test_redirects_without_end_give_way(tmp_path: Path) -> None:
             self.send_header("location", f"{self.path}/on")
             self.end_headers()
 
-    with serving(Round) as address, pytest.raises(ArtifactError, match="leads nowhere"):
+    with serving(Round) as address, pytest.raises(ArtifactError, match=r"request for .* failed"):
         fetched(tmp_path, official(tmp_path, address))
 
 

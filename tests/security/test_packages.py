@@ -51,9 +51,9 @@ def pax(headers: dict[str, str]) -> bytes:
 HOSTILE: dict[str, tuple[bytes, str]] = {
     "a path with ..": (
         package(entry("usr/../../kubelet", data=b"x") + GOOD),
-        "would lie elsewhere",
+        "outside the package root",
     ),
-    "an absolute path": (package(entry("/usr/bin/kubelet", data=b"x")), "would lie elsewhere"),
+    "an absolute path": (package(entry("/usr/bin/kubelet", data=b"x")), "outside the package root"),
     "a link in its place": (
         package(entry(KUBELET, tarfile.SYMTYPE, linkname="/etc/shadow")),
         "is a link",
@@ -79,15 +79,21 @@ HOSTILE: dict[str, tuple[bytes, str]] = {
         "cannot be unpacked|is a link",
     ),
     "a size that is no number": (package(pax({"GNU.sparse.size": "x"})), "cannot be unpacked"),
-    "no kubelet": (package(tar({"usr/bin/other": b"x"})), f"holds no {KUBELET}"),
-    "a second data.tar": (ar((*HEAD, ("data.tar.xz", XZ), ("data.tar.xz", XZ))), "no such part"),
-    "data before control": (ar((HEAD[0], ("data.tar.xz", XZ), HEAD[1])), "no such part"),
+    "no kubelet": (package(tar({"usr/bin/other": b"x"})), f"does not contain {KUBELET}"),
+    "a second data.tar": (
+        ar((*HEAD, ("data.tar.xz", XZ), ("data.tar.xz", XZ))),
+        "unexpected archive member",
+    ),
+    "data before control": (
+        ar((HEAD[0], ("data.tar.xz", XZ), HEAD[1])),
+        "unexpected archive member",
+    ),
     "packed otherwise": (ar((*HEAD, ("data.tar.zst", XZ))), r"'zst'.*dpkg-deb -Zxz"),
     "cut off": (ar((*HEAD, ("data.tar.xz", XZ)))[:-40], "cannot be unpacked"),
-    "a second stream": (ar((*HEAD, ("data.tar.xz", XZ + XZ))), "something follows its end"),
-    "nothing after control": (ar(HEAD), "cut off"),
-    "no archive": (b"<html>404</html>", "no Debian package"),
-    "nothing": (b"", "no Debian package"),
+    "a second stream": (ar((*HEAD, ("data.tar.xz", XZ + XZ))), "unexpected data follows"),
+    "nothing after control": (ar(HEAD), "truncated"),
+    "no archive": (b"<html>404</html>", "not a Debian package"),
+    "nothing": (b"", "not a Debian package"),
 }
 
 

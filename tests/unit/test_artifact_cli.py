@@ -101,7 +101,7 @@ def test_a_cluster_made_by_kubeadm_gets_packages(pawl: Pawl, tmp_path: Path) -> 
 def test_when_nothing_serves_each_source_is_named_and_the_code_is_4(pawl: Pawl) -> None:
     done = pawl("fetch", "kubelet", "1.37.0", "--source", "cache", "--source", "download", code=4)
     assert "no source has kubelet 1.37.0" in done.stderr
-    assert "cache: not there yet" in done.stderr
+    assert "cache: not cached" in done.stderr
     assert "cannot be reached" in done.stderr
     assert "Traceback" not in done.stderr
 
@@ -109,8 +109,8 @@ def test_when_nothing_serves_each_source_is_named_and_the_code_is_4(pawl: Pawl) 
 @pytest.mark.parametrize(
     ("arguments", "says"),
     [
-        (("fetch", "kubelet", "1.37"), "all three numbers"),
-        (("fetch", "kublet", "1.37.0"), "there is no artefact called 'kublet'"),
+        (("fetch", "kubelet", "1.37"), "a full version"),
+        (("fetch", "kublet", "1.37.0"), "unknown artifact 'kublet'"),
         (("import", "/nonexistent", "kubelet", "1.37.0"), "/nonexistent is not a directory"),
     ],
 )

@@ -176,7 +176,7 @@ def test_a_wrong_checksum_does_not_fall_through_to_the_next_source(
     build = Shelf("build", "kubelet")
     with release_place(tmp_path / "k") as place:
         download = OfficialRelease(Reach(tmp_path / "reach"), kubernetes=place, known=known(sums))
-        with pytest.raises(ArtifactError, match="is not what its project released"):
+        with pytest.raises(ArtifactError, match="does not match the published release"):
             fetch(resolver(cache, download, build), "kubelet")
     assert build.asked == []
     assert cache.entries() == ()
@@ -197,7 +197,7 @@ def test_an_unreachable_place_gives_way_and_is_not_asked_again(
         assert reach.down_since(other) is None
     later = Lines()
     r = resolver(cache, CACHE, OfficialRelease(Reach(tmp_path / "reach.json"), kubernetes=place))
-    with pytest.raises(ArtifactError, match="could not be reached a moment ago"):
+    with pytest.raises(ArtifactError, match="was recently unreachable"):
         fetch(r, "kubectl", lines=later)
 
 
@@ -206,7 +206,7 @@ def test_a_place_that_never_answers_is_given_up(tmp_path: Path) -> None:
     request = Request(expand("kubelet"), Version(1, 37, 0), HERE)
     with silent_port() as place:
         source = OfficialRelease(Reach(tmp_path / "reach"), kubernetes=place, within=0.2)
-        with pytest.raises(GivesWay, match="no answer within"):
+        with pytest.raises(GivesWay, match="no response within"):
             anyio.run(source.provide, request, tmp_path, Lines())
 
 
@@ -229,7 +229,7 @@ def test_when_nobody_serves_every_reason_is_named_at_once(cache: Cache) -> None:
         fetch(resolver(cache, CACHE, Shelf("download"), Shelf("build")), "kubelet")
     text = str(raised.value)
     assert f"no source has kubelet 1.37.0 for {HERE}" in text
-    assert "cache: not there yet" in text
+    assert "cache: not cached" in text
     assert "download: the shelf is empty" in text
     assert "build: the shelf is empty" in text
 
@@ -286,7 +286,7 @@ def test_take_replaces_what_the_cache_holds(cache: Cache, tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("version", ["1.37", "latest", "", "1.37.x"])
 def test_a_version_must_be_a_release(version: str) -> None:
-    with pytest.raises(ArtifactError, match="all three numbers"):
+    with pytest.raises(ArtifactError, match="a full version"):
         parse_version("kubelet", version)
 
 

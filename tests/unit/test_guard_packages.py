@@ -117,7 +117,10 @@ def test_while_another_package_manager_works_it_is_tried_again(machine: Machine)
     with (machine.admin / "lock").open("w") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)
         done = machine.install("1.37.0")
-    assert (done.returncode, done.stderr) == (75, "another package manager is at work there\n")
+    assert (done.returncode, done.stderr) == (
+        75,
+        "another package manager is running on the host\n",
+    )
 
 
 def test_a_package_manager_that_ends_in_time_is_waited_for(machine: Machine) -> None:
