@@ -1,19 +1,19 @@
-# Each target sets up what it needs first (tools/setup), and may be interrupted and run again.
+# Each target installs its prerequisites first (tools/setup), and may be interrupted and run again.
 
 .PHONY: help setup demo demo-gitops test test-faults test-full fast pages golden pictures bench clean
 
 help:
 	@echo "make demo    create a real cluster, upgrade it under load, print the report (FROM=1.36 TO=1.37)"
-	@echo "make demo-gitops  a pull request rolls dev, then prod, and a revert takes it back"
-	@echo "make test    set up all that is needed and pass the tests (root, Debian or Ubuntu)"
+	@echo "make demo-gitops  upgrade dev and prod through pull requests, then roll back with a revert"
+	@echo "make test    install the prerequisites and run the tests (needs root on Debian or Ubuntu)"
 	@echo "make test-faults  run the fault injection suites on real clusters"
 	@echo "make test-full    run every test, including all lab suites"
 	@echo "make fast    lint, types, layers, ShellCheck, unit and simulator tests (no root)"
-	@echo "make pages   write anew what is made from the code: docs/commands.md, completion scripts …"
-	@echo "make golden  write anew what users read in simulated upgrades (tests/golden)"
-	@echo "make pictures  take the pictures of the page in docs/images anew"
-	@echo "make bench   run every measurement in bench/"
-	@echo "make clean   remove what tools left in this checkout"
+	@echo "make pages   regenerate docs/commands.md, the completion scripts and other generated files"
+	@echo "make golden  regenerate the expected output of simulated upgrades (tests/golden)"
+	@echo "make pictures  regenerate the web UI screenshots in docs/images"
+	@echo "make bench   run every benchmark in bench/"
+	@echo "make clean   remove caches and build output from this checkout"
 
 setup:
 	tools/setup

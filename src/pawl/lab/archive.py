@@ -1,8 +1,8 @@
-"""Container images without a registry: one docker archive, made by hand.
+"""Build the lab's container images as a single Docker archive, without a registry.
 
-The archive holds the pause image, the HTTP application, the backend, and redis. The first three are
-one static Go program (its source is shipped beside this file); redis is the binary of the host's
-distribution with the libraries it links. The archive's name is the digest of its inputs.
+The archive contains the pause, web, backend and Redis images. The first three share one static Go
+binary (see images/labapp). The Redis image contains the host's redis-server and its shared
+libraries. The archive is named after the digest of its inputs.
 """
 
 from __future__ import annotations
@@ -32,15 +32,16 @@ IMAGES: dict[str, tuple[str, Sequence[str]]] = {
     "pawl.lab/backend:1": ("app", ("/labapp", "backend")),
     "pawl.lab/redis:1": ("redis", ("/usr/bin/redis-server", "--protected-mode", "no")),
 }
-"""Image -> its layer and entry point."""
+"""The layer and entry point of each image."""
 
 _REDIS = Path("/usr/bin/redis-server")
 
 
 def ensure(cache: Path) -> Path:
-    """Return the archive for this machine's redis and this source; make it if it is missing.
+    """Return the path of the image archive, building it if it is not cached.
 
-    Raises `ArtifactError` if Go or redis is missing here.
+    Raises:
+        ArtifactError: Go or redis-server is not installed.
     """
     source = Path(str(resources.files("pawl.lab") / "images" / "labapp"))
     if not _REDIS.is_file():
@@ -62,13 +63,13 @@ def ensure(cache: Path) -> Path:
 
 
 def program_of(archive: Path) -> Path:
-    """Return the small program by itself, for use on a machine rather than in a pod."""
+    """Return the path of the standalone labapp binary, for use outside a pod."""
     return archive.with_suffix("")
 
 
 def _compile(source: Path, cache: Path) -> bytes:
     if shutil.which("go") is None:
-        raise ArtifactError("the Go toolchain is missing; the lab compiles its small program")
+        raise ArtifactError("the Go toolchain is missing; install Go to build the lab's workloads")
     with tempfile.TemporaryDirectory(dir=cache) as work:
         # Compiled in a copy: the installed package may be read-only.
         shutil.copytree(source, Path(work, "labapp"))
@@ -88,12 +89,12 @@ def _compile(source: Path, cache: Path) -> bytes:
             check=False,
         )
         if done.returncode != 0:
-            raise ArtifactError(f"the lab's container program does not compile: {done.stderr}")
+            raise ArtifactError(f"could not compile the lab's workload binary: {done.stderr}")
         return out.read_bytes()
 
 
 def closure(binary: Path) -> list[Path]:
-    """Return the binary and every library that the loader would map, the loader included."""
+    """Return the paths of the binary, its shared libraries and the dynamic loader."""
     found = [binary]
     # ldd fails for a static binary, which needs no other file.
     for line in run(["ldd", str(binary)], check=False).splitlines():
@@ -109,6 +110,7 @@ def closure(binary: Path) -> list[Path]:
 
 
 def layer(files: dict[str, bytes]) -> bytes:
+    """Return an image layer (a tar archive) with the given files, keyed by absolute path."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as tar:
         directories: set[str] = set()

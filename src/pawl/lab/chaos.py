@@ -1,7 +1,7 @@
-"""Experiments on a lab's machines: power, delay and loss on their cables, pods that die.
+"""Chaos experiments for lab clusters: power loss, network delay, packet loss and pod kills.
 
-Each is a context: what was begun is taken back on leaving. Delay and loss are rules in the
-machine's own network namespace, so they touch nothing but this machine of this lab.
+Each experiment is a context manager that reverts its fault on exit. Delay and loss use iptables
+rules in the target machine's network namespace, so they do not affect other machines or labs.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ IPTABLES = ("iptables", "-w", "5", "-t", "raw")
 ANY: tuple[str, ...] = ()
 API = ("-p", "tcp", "--dport", "6443")
 START = 120.0
-"""Seconds for a small Python program to start on a busy machine."""
+"""Timeout in seconds for the packet delay process to start on a busy host."""
 
 
 class Chaos:
-    """Experiments on one lab."""
+    """Runs chaos experiments on one lab cluster."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
@@ -66,7 +66,7 @@ class Chaos:
                 async with self._delayed(machines, check.milliseconds, API):
                     yield f"{check.milliseconds:g} ms of delay to the API of {', '.join(machines)}"
             case None:
-                raise Refused([f"{check.name} is no experiment"])
+                raise Refused([f"{check.name} is not a chaos experiment"])
 
     def _known(self, machine: str) -> None:
         known = [m.name for m in self._lab.dir.machines()]
@@ -77,7 +77,7 @@ class Chaos:
     async def _rule(self, machine: str, *rule: str) -> AsyncIterator[None]:
         """Apply an iptables rule to incoming traffic in the machine's namespace.
 
-        A rule that a killed pawl has left is removed first.
+        Any copy of the rule left by a killed pawl process is removed first.
         """
         self._known(machine)
         try:
@@ -102,8 +102,8 @@ class Chaos:
     @asynccontextmanager
     async def _lossy(self, machine: str, percent: float) -> AsyncIterator[None]:
         share = f"{percent / 100:.6f}"
-        how = ("-m", "statistic", "--mode", "random", "--probability", share, "-j", "DROP")
-        async with self._rule(machine, *how):
+        rule = ("-m", "statistic", "--mode", "random", "--probability", share, "-j", "DROP")
+        async with self._rule(machine, *rule):
             yield
 
     @asynccontextmanager
@@ -120,7 +120,7 @@ class Chaos:
 
     @asynccontextmanager
     async def _line(self, machine: str, milliseconds: float) -> AsyncIterator[None]:
-        """Run the delay line in the machine's namespace; it ends with its standard input."""
+        """Run the packet delay process in the machine's namespace. It exits when stdin closes."""
         process = await anyio.open_process(
             [
                 *self._inside(machine),
@@ -138,14 +138,15 @@ class Chaos:
                 with anyio.fail_after(START):
                     await process.stdout.receive()
             except (anyio.EndOfStream, TimeoutError) as error:
-                raise PawlError(f"packets to {machine} cannot be delayed here") from error
+                raise PawlError(f"could not start delaying packets to {machine}") from error
             yield
         finally:
             with anyio.CancelScope(shield=True):
                 await process.aclose()
 
     async def _kill_pod(self, namespace: str, selector: str) -> str:
-        """Without grace, as a crash would; the first ready one in the order of names."""
+        """Force-delete the first ready pod (by name) that matches the selector, to simulate a
+        crash."""
         base = f"/api/v1/namespaces/{namespace}/pods"
         query = quote(selector, safe="")
         listed = await anyio.to_thread.run_sync(self._api, "GET", f"{base}?labelSelector={query}")
@@ -164,7 +165,7 @@ class Chaos:
         return f"pod {namespace}/{ready[0]} was killed"
 
     def _api(self, method: str, path: str) -> dict[str, Any]:
-        """As an administrator, through the lab's balancer."""
+        """Send an API request as an administrator through the lab's load balancer."""
         prober = Prober(self._lab.spec, self._lab.pki)
         try:
             return prober.request(str(self._lab.spec.network.load_balancer), method, path)

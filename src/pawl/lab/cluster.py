@@ -1,8 +1,8 @@
-"""A whole lab: raised, fixed, asked, taken down.
+"""Create, repair, inspect and delete a lab cluster.
 
-`up` is a list of stages that each look before they act, so repeating it after an interruption
-continues where it stopped. `down` trusts no record: control groups tell the processes, names of
-namespaces and the alias of the bridge tell the network.
+Every stage of `up` is idempotent, so running it again after an interruption resumes the setup.
+`down` does not rely on saved state: it finds processes through cgroups, and network resources
+through namespace names and the bridge's alias.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from pawl.ports.artifacts import Artifact
 
 T = TypeVar("T")
 Fetch = Callable[[str, str], Artifact]
-"""(product, version) -> verified programs; what the artefact resolver offers."""
+"""A function that returns the verified binaries for a product and a version."""
 
 
 class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,7 +53,7 @@ class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Lab:
-    """The lab called `name`. Methods block; run them in a thread where that matters."""
+    """A local test cluster. All methods block, so call them in a thread from async code."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class Lab:
         self._layers: dict[tuple[object, ...], Path] = {}
         self._layers_lock = threading.RLock()
 
-    # -- reading
+    # -- inspection
 
     @property
     def spec(self) -> LabSpec:
@@ -80,16 +80,16 @@ class Lab:
     def machine(self, name: str) -> LabMachine:
         directory = self.dir.machine(name)
         if not directory.spec_file.exists():
-            self.dir.read()  # or Refused: there is no such lab at all
+            self.dir.read()  # raises Refused if the lab does not exist
             known = ", ".join(m.name for m in self.dir.machines()) or "none"
             raise Refused([f"lab {self.name} has no machine {name!r} (machines: {known})"])
         return LabMachine(self.spec, directory)
 
     def status(self) -> list[MachineStatus]:
-        """Every machine, asked at once."""
+        """Return the status of every machine, probing them in parallel."""
         lab, prober = self.spec, Prober(self.spec, self.pki)
 
-        def one(m: MachineSpec) -> MachineStatus:
+        def machine_status(m: MachineSpec) -> MachineStatus:
             running = self.machine(m.name).running()
             return MachineStatus(
                 name=m.name,
@@ -103,14 +103,14 @@ class Lab:
             )
 
         try:
-            return _at_once(one, self.dir.machines())
+            return _at_once(machine_status, self.dir.machines())
         finally:
             prober.close()
 
-    # -- raising
+    # -- creation
 
     def up(self, wanted: LabSpec | None = None) -> LabSpec:
-        """Raise the lab, or fix it: what `wanted` says for a new one, lab.json for an old one."""
+        """Create a new lab from `wanted`, or repair an existing lab according to its lab.json."""
         known = self.dir.read() if self.dir.exists() else wanted
         host.check(
             monitoring=known is not None and known.scrape > 0,
@@ -144,20 +144,22 @@ class Lab:
         if self.dir.exists():
             return self.dir.read()
         if wanted is None:
-            return self.dir.read()  # refuses, naming the labs that exist
+            return self.dir.read()  # raises Refused with the names of existing labs
         with flock(self.dir.root / ".lock"):
             taken = {LabDir(self.dir.root, n).read().index for n in labs(self.dir.root)}
             taken |= set(network.used_indexes())
             free = [i for i in range(MAX_LABS) if i not in taken]
             if not free:
-                raise Refused([f"all {MAX_LABS} address slices are taken; `pawl lab down` one"])
+                raise Refused(
+                    [f"all {MAX_LABS} lab address ranges are in use; free one with `pawl lab down`"]
+                )
             lab = msgspec.structs.replace(wanted, index=free[0], token=secrets.token_hex(8))
             self.dir.save(lab)
             network.ensure_bridge(lab.name, lab.network)
         return lab
 
     def _identities(self, lab: LabSpec) -> None:
-        """Everything that clients of the lab need, before the first machine boots."""
+        """Create the client certificates, kubeconfig and SSH key before the first machine boots."""
         admin = self.pki.pair("admin", "ca", "pawl-lab-admin", organization="system:masters")
         self.pki.pair("pawl-etcd-client", "etcd-ca", "pawl")
         self.pki.pair("pawl-metrics-client", "ca", "pawl")
@@ -167,7 +169,7 @@ class Lab:
         ssh_key(self.dir.ssh / "id_ed25519", "pawl-lab")
 
     def _settle(self, lab: LabSpec) -> list[MachineSpec]:
-        """Return the machines that the lab is to have: all wanted ones until it was up once."""
+        """Return the lab's machines, creating missing ones if the lab has never been fully up."""
         if not (self.dir.path / "raised").exists():
             for spec in lab.wanted():
                 directory = self.dir.machine(spec.name)
@@ -180,7 +182,7 @@ class Lab:
         return machines
 
     def _publish(self, lab: LabSpec, machines: list[MachineSpec]) -> None:
-        """known_hosts, pawl.yaml and what Prometheus reads follow the list of machines."""
+        """Update known_hosts, pawl.yaml and the Prometheus targets to match the machines."""
         lines = []
         for m in machines:
             key = ssh_key(self.dir.ssh / "hosts" / m.name, m.name).decode().rsplit(" ", 1)[0]
@@ -263,7 +265,7 @@ class Lab:
             if lab.scrape:
                 self._apply(prober, balancer, monitoring.access())
             nodes = [m for m in machines if m.has_kubelet]
-            progress.enter("nodes", f"{len(nodes)} of them")
+            progress.enter("nodes", counted(len(nodes), "node"))
             if any(m.role == "worker" for m in nodes):
                 self._await_nodes(prober, nodes, progress)
             self._await_add_ons(prober, balancer)
@@ -294,8 +296,11 @@ class Lab:
 
     @staticmethod
     def _await_add_ons(prober: Prober, balancer: str) -> None:
-        """Until CoreDNS and kube-proxy are ready where kubeadm has installed them, up to half a
-        minute after their nodes: a plan refuses a cluster in which one is not."""
+        """Wait until CoreDNS and kube-proxy are ready, if kubeadm installed them.
+
+        They can become ready up to 30 seconds after their nodes, and `pawl plan` fails until they
+        are.
+        """
         apps = "/apis/apps/v1/namespaces/kube-system"
 
         def all_ready(kind: str) -> bool:
@@ -307,17 +312,18 @@ class Lab:
 
     @staticmethod
     def _await_measured(prober: Prober) -> None:
-        """Until Prometheus has read each of its targets: its certificate and rights suffice."""
+        """Wait until Prometheus has scraped every target, which proves that its credentials
+        work."""
 
         def all_read() -> bool:
             if missing := prober.unmeasured():
                 raise NotReady("; ".join(missing))
             return True
 
-        wait("a Prometheus that reads everything", all_read, interval=0.5)
+        wait("Prometheus to scrape all targets", all_read, interval=0.5)
 
     def _bootstrapped(self, spec: MachineSpec) -> None:
-        """From now on this member joins an existing cluster, never bootstraps one."""
+        """Configure an etcd member to join the existing cluster on future starts."""
         if spec.etcd_state == "existing":
             return
         machine = self.machine(spec.name)
@@ -357,13 +363,13 @@ class Lab:
         epoch: int = 0,
         replaces: str = "",
     ) -> LabMachine:
-        """Make a machine; returns when its SSH server answers. One that exists is returned."""
+        """Create a machine unless it exists, and return it once its SSH server responds."""
         check_name("machine", name)
         if role == "monitoring":
-            raise Refused(["monitoring comes with a lab: `pawl lab up --monitoring` of a new one"])
+            raise Refused(["monitoring can only be added to a new lab: `pawl lab up --monitoring`"])
         if role == "mirror":
             raise Refused(
-                ["a mirror comes with a lab: `pawl lab up --layout kubeadm` of a new one"]
+                ["a mirror can only be added to a new lab: `pawl lab up --layout kubeadm`"]
             )
         with self.dir.locked(alone=False):
             lab = self.spec
@@ -384,7 +390,7 @@ class Lab:
                     if spec.has_etcd:
                         LabMachine(lab, directory).attach_new_disk(spec.layout)
                     directory.save(spec)
-                self._publish(lab, self.dir.machines())  # who saved it may have been killed before
+                self._publish(lab, self.dir.machines())  # an earlier attempt may have been killed
             machine = LabMachine(lab, directory)
             with flock(directory.path / ".lock"):
                 self._boot(machine)
@@ -400,10 +406,10 @@ class Lab:
         epoch: int = 0,
         blank_disk: bool = False,
     ) -> LabMachine:
-        """Throw the machine away and make it anew: same name, address and data disks.
+        """Recreate a machine with the same name, address and data disks.
 
-        With `blank_disk` the data disk is lost too, as when a volume was not attached again: such
-        an etcd refuses to start.
+        With `blank_disk`, the data disk is also erased, to simulate a volume that was not
+        reattached. etcd then refuses to start.
         """
         with self.dir.locked(alone=False):
             machine = self.machine(name)
@@ -416,7 +422,7 @@ class Lab:
                     epoch=max(old.epoch, epoch),
                     identity=new_identity(),
                 )
-                # The image is made first: a missing artefact must not cost the machine.
+                # Build the image first, so that a missing artifact does not destroy the machine.
                 self._layer(new)
                 machine.shutdown()
                 machine.dir.save(new)
@@ -427,7 +433,7 @@ class Lab:
         return machine
 
     def remove(self, name: str) -> None:
-        """Remove a machine with its disks and address. One that is not there is no error."""
+        """Delete a machine with its disks and address. Do nothing if it does not exist."""
         with self.dir.locked(alone=False):
             directory = self.dir.machine(name)
             if directory.spec_file.exists():
@@ -440,7 +446,7 @@ class Lab:
             self._publish(self.spec, self.dir.machines())
 
     def power_off(self, name: str, *, gracefully: bool = False) -> None:
-        """Pull the plug, or press the power button."""
+        """Power off a machine immediately, or shut it down cleanly if `gracefully` is set."""
         with self.dir.locked(alone=False):
             machine = self.machine(name)
             with flock(machine.dir.path / ".lock"):
@@ -457,14 +463,15 @@ class Lab:
             machine.wait_ssh()
 
     def reboot(self, name: str) -> None:
-        """Power cut and power on: what `reboot -f` of a VM does."""
+        """Power-cycle a machine, like `reboot -f` on a VM."""
         self.power_off(name)
         self.power_on(name)
 
-    # -- taking down
+    # -- deletion
 
     def down(self) -> None:
-        """End everything of this lab, whatever is left of it, and remove its files."""
+        """Stop all processes of the lab and delete its network and files, even if it is
+        incomplete."""
         with self.dir.locked(alone=True):
             cgroups.kill(self.name)
             cgroups.remove(self.name)

@@ -1,4 +1,4 @@
-"""The lab's pawl.yaml: the cluster as pawl is told of it, like any user's."""
+"""Generate the pawl.yaml that describes a lab cluster."""
 
 from __future__ import annotations
 
@@ -29,17 +29,17 @@ from pawl.model.settings.policy import (
 )
 from pawl.model.settings.probes import ProbesConfig, ServiceProbe
 
-# The lab's soak times are short: its point is the order and the gates, not the patience.
+# Soak times are short, because a lab tests the order of steps and checks, not long-term health.
 _SOAK = SoakConfig(etcd=10, control_plane=10, node=5, add_on=5, final=5)
 
-# Gates that hold a run would ask for a soak in which new pods can be measured: here they watch.
+# Blocking health checks would need a soak long enough to measure new pods, so they only report.
 _GATES = GatesConfig(mode="watch", interval=10)
 
 
 def _metrics(lab: LabSpec, directory: LabDir) -> MetricsConfig:
     """Return the settings for the lab's Prometheus.
 
-    Its programs are small and warm at once, so that pods are judged sooner than a user's.
+    The lab's workloads need almost no warm-up, so their pods are evaluated earlier than by default.
     """
     return MetricsConfig(
         url=monitoring.url(lab),
@@ -48,14 +48,14 @@ def _metrics(lab: LabSpec, directory: LabDir) -> MetricsConfig:
         cert=str(directory.pki / "pawl-metrics-client.crt"),
         key=str(directory.pki / "pawl-metrics-client.key"),
         step=max(1.0, lab.scrape),
-        # cAdvisor looks each 10 s, so a rate needs at least three times that to have two samples.
+        # cAdvisor samples every 10 s, so a rate needs a window of at least 30 s to get two samples.
         rate_window=max(30.0, 4 * lab.scrape),
         warm_up=30,
     )
 
 
 def _artifacts(lab: LabSpec) -> ArtifactsConfig:
-    """Where pawl finds what it installs: packages on the lab's mirror, where it has one."""
+    """Return the artifact settings, using the lab's package mirror if it has one."""
     if lab.layout != "kubeadm":
         return LAB_ARTIFACTS
     place = f"http://{lab.network.mirror}/{packages.repository('{minor}')}"
@@ -99,7 +99,7 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
         machines=MachinesConfig(provider="lab", lab=lab.name),
         artifacts=_artifacts(lab),
         backup=BackupConfig(directory=str(directory.path / "backups")),
-        # A dozen machines share a few cores here, so a busy moment must not look like a dead host.
+        # A dozen machines share a few cores, so a load spike must not look like a host failure.
         policy=PolicyConfig(
             soak=_SOAK,
             timeouts=TimeoutConfig(read=15, member_healthy=180, etcd_converge=120),
@@ -110,7 +110,7 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
             services=tuple(
                 ServiceProbe(name=name, urls=(f"http://{lab.network.load_balancer}:{port}/",))
                 for name, port in NODE_PORTS.items()
-                if lab.workers  # without, nothing serves there
+                if lab.workers  # the services run only on workers
             )
         ),
         state=str(directory.path / "state"),
@@ -122,13 +122,13 @@ def build(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> Confi
 
 
 def save(lab: LabSpec, directory: LabDir, machines: list[MachineSpec]) -> None:
-    """Write pawl.yaml; one that a person changed keeps everything but its list of hosts."""
+    """Write the lab's pawl.yaml. If the file exists, update only its list of hosts."""
     data = msgspec.to_builtins(build(lab, directory, machines))
     try:
-        kept = yaml.safe_load(directory.config.read_text())
+        existing = yaml.safe_load(directory.config.read_text())
     except (OSError, yaml.YAMLError):
-        kept = None
-    if isinstance(kept, dict) and kept.get("cluster") == lab.name:
-        data = {**kept, "hosts": data["hosts"]}
+        existing = None
+    if isinstance(existing, dict) and existing.get("cluster") == lab.name:
+        data = {**existing, "hosts": data["hosts"]}
     head = f"# Written by `pawl lab` for the lab {lab.name!r}.\n"
     write(directory.config, head + yaml.safe_dump(data, sort_keys=False), 0o600)

@@ -1,4 +1,4 @@
-"""A lab of this machine, with the artefact resolver behind it."""
+"""Open local lab clusters and fetch the artifacts that they need."""
 
 from __future__ import annotations
 

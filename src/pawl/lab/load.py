@@ -1,6 +1,6 @@
-"""Bounded traffic to the lab's workloads, to see with one's own eyes that they serve.
+"""Send test traffic to the lab's workloads at a fixed rate for a limited time.
 
-The proof of an upgrade is the prober's business; this is a look, with a fixed rate and an end.
+This is a quick manual check. The prober measures availability during an upgrade.
 """
 
 from __future__ import annotations
@@ -15,11 +15,12 @@ from pawl.lab.roles.load_balancer import NODE_PORTS
 from pawl.lab.spec import LabSpec
 
 MAX_RATE = 200
-"""Requests a second and workload that may be asked for: the lab shares two cores with them."""
+"""Maximum requests per second per workload, because the load generator shares two cores with the
+lab."""
 
 
 class Traffic(msgspec.Struct, kw_only=True):
-    """What one workload answered. Times in milliseconds."""
+    """Request statistics for one workload. Times are in milliseconds."""
 
     workload: str
     url: str
@@ -28,13 +29,13 @@ class Traffic(msgspec.Struct, kw_only=True):
     median_ms: float = 0.0
     worst_ms: float = 0.0
     pods: dict[str, int] = {}
-    """Answers by pod."""
+    """Number of responses from each pod."""
     last_error: str = ""
 
 
 async def send(lab: LabSpec, *, rate: int, seconds: float) -> list[Traffic]:
-    """`rate` (1 to MAX_RATE) requests a second to each workload through the load balancer for
-    `seconds`."""
+    """Send `rate` (1 to MAX_RATE) requests per second to each workload through the load
+    balancer."""
     found = [
         Traffic(workload=name, url=f"http://{lab.network.load_balancer}:{port}/")
         for name, port in NODE_PORTS.items()

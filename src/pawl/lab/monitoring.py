@@ -1,13 +1,12 @@
-"""The lab's monitoring: what Prometheus reads, as whom, and what it may see.
+"""Prometheus configuration and RBAC for the lab's monitoring.
 
-A machine of its own runs Prometheus and Alertmanager (the host's Debian packages) and
-kube-state-metrics (the artefact). It stands outside of the cluster, so it goes on measuring while
-an API server is away. Machines are found through files that the lab keeps, as a cloud's own
-discovery would; pods are asked of the API.
+A dedicated machine outside the cluster runs Prometheus, Alertmanager (both from the host's Debian
+packages) and kube-state-metrics, so monitoring continues while an API server is down. Machines are
+discovered through files that the lab maintains, and pods through the API.
 
-Everything is read over mTLS with a certificate that may read metrics and list pods, nothing else.
-etcd is the exception: any certificate of its authority opens all of its data, so its port for
-metrics alone is read instead, as kubeadm sets it up.
+Prometheus scrapes over mTLS with a certificate that may only read metrics and list pods. etcd is
+scraped on its separate metrics port, as with kubeadm, because any certificate from the etcd CA
+grants access to all data.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ _RBAC = "rbac.authorization.k8s.io"
 ETC = "/etc/prometheus"
 PKI = f"{ETC}/pki"
 TARGETS = f"{ETC}/targets"
-"""In the machine; outside it is the lab's own directory `targets`."""
+"""The path inside the monitoring machine at which the lab's `targets` directory is mounted."""
 PODS = "/var/lib/prometheus/pods.json"
 """Written by the unit pod-discovery: Debian's Prometheus is built without Kubernetes discovery."""
 USER, STATE_USER = "pawl-lab:prometheus", "pawl-lab:kube-state-metrics"
@@ -62,8 +61,8 @@ KEPT = {
         "|memory_working_set_bytes|oom_events_total|start_time_seconds)"
     ),
 }
-"""Names that are kept of each source. An API server alone tells some 20,000 series; the gates and
-the rules read a tenth of them."""
+"""Metric names to keep for each job. An API server exposes about 20,000 series, and the health
+checks and alerting rules use a tenth of them."""
 
 RESOURCES = {
     "": ("nodes", "persistentvolumeclaims", "pods"),
@@ -71,7 +70,7 @@ RESOURCES = {
     "batch": ("cronjobs", "jobs"),
     "policy": ("poddisruptionbudgets",),
 }
-"""What kube-state-metrics tells of, by API group."""
+"""The resources that kube-state-metrics exports, by API group."""
 
 
 def url(lab: LabSpec, port: int = PROMETHEUS) -> str:
@@ -79,7 +78,7 @@ def url(lab: LabSpec, port: int = PROMETHEUS) -> str:
 
 
 def publish(lab: LabSpec, directory: LabDir, machines: Iterable[MachineSpec]) -> None:
-    """Where Prometheus finds the machines; follows each one that comes or goes at once."""
+    """Write the Prometheus service discovery files for the lab's machines."""
     ports = {
         "etcd": 2381, "apiserver": 6443, "controller-manager": 10257, "scheduler": 10259,
         "kubelet": 10250, "haproxy": 8404,
@@ -122,7 +121,7 @@ def prometheus(lab: LabSpec) -> Object:
             ]
         return config
 
-    # The control plane answers with megabytes, so it is asked no more often than each 5 s.
+    # Control plane metrics are megabytes in size, so scrape them at most every 5 s.
     slow: Object = {"scrape_interval": _seconds(max(lab.scrape, 5.0))}
     return {
         "global": {
@@ -151,7 +150,7 @@ def prometheus(lab: LabSpec) -> Object:
             machines("haproxy", tls=False),
             {
                 "job_name": "kube-state-metrics",
-                # Namespace, pod and node are those it tells of; the second port tells of itself.
+                # Keep the exported namespace, pod and node labels. The second port is telemetry.
                 "honor_labels": True,
                 "static_configs": [{"targets": [f"127.0.0.1:{p}" for p in (STATE, STATE + 1)]}],
             },
@@ -161,12 +160,12 @@ def prometheus(lab: LabSpec) -> Object:
 
 
 def alertmanager() -> Object:
-    """alertmanager.yml: alerts can be looked at and silenced, and nobody is told."""
+    """Return an alertmanager.yml that supports silences but sends no notifications."""
     return {"route": {"receiver": "nobody"}, "receivers": [{"name": "nobody"}]}
 
 
 def rules() -> Object:
-    """Alerts by the names that pawl silences for a machine that it works on."""
+    """Return alerting rules with names that pawl silences while it upgrades a host."""
 
     def alert(name: str, expr: str, hold: str, summary: str) -> Object:
         return {
@@ -182,9 +181,9 @@ def rules() -> Object:
             {
                 "name": "lab",
                 "rules": [
-                    alert("KubeletDown", 'up{job="kubelet"} == 0', "15s", "A kubelet is away."),
-                    alert("etcdMembersDown", 'up{job="etcd"} == 0', "15s", "A member is away."),
-                    alert("TargetDown", "up == 0", "1m", "What is read does not answer."),
+                    alert("KubeletDown", 'up{job="kubelet"} == 0', "15s", "A kubelet is down."),
+                    alert("etcdMembersDown", 'up{job="etcd"} == 0', "15s", "A member is down."),
+                    alert("TargetDown", "up == 0", "1m", "A scrape target is down."),
                 ],
             }
         ]
@@ -216,8 +215,10 @@ def state_flags(kubeconfig: str) -> list[str]:
 
 
 def access() -> list[Object]:
-    """Least privilege: Prometheus may read metrics and see pods, kube-state-metrics may list what
-    it tells of. Neither may read a Secret or write anything."""
+    """Return least-privilege RBAC objects for Prometheus and kube-state-metrics.
+
+    Neither may read Secrets or write anything.
+    """
     see = ["get", "list", "watch"]
     read = [
         {"nonResourceURLs": ["/metrics"], "verbs": ["get"]},
@@ -237,7 +238,7 @@ def _granted(user: str, granted: list[Object]) -> list[Object]:
 
 
 def bound(name: str, role: str, user: str) -> Object:
-    """Return what gives a user the rights of a ClusterRole."""
+    """Return a ClusterRoleBinding that grants `role` to `user`."""
     return {
         "apiVersion": f"{_RBAC}/v1",
         "kind": "ClusterRoleBinding",

@@ -1,9 +1,9 @@
-"""The lab's own certificate authorities and every certificate it hands out.
+"""The lab's certificate authorities and the certificates that they issue.
 
-Three authorities, as the Kubernetes documentation recommends ("PKI certificates and requirements"):
-`ca` for the cluster, `etcd-ca`, and `front-proxy-ca`. Keys are ECDSA P-256, files 0600. A
-certificate is made once for a name and kept: a machine made anew gets the same one back, as from a
-secret store.
+There are three CAs, as the Kubernetes documentation recommends ("PKI certificates and
+requirements"): `ca` for the cluster, `etcd-ca` and `front-proxy-ca`. Keys are ECDSA P-256, stored
+with mode 0600. Each certificate is issued once and stored by name, so a recreated machine gets the
+same one.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def _pem(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) -> bytes:
 
 
 class Pki:
-    """Certificates below `directory`, made when first asked for."""
+    """Issues certificates on first use and stores them in `directory`."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

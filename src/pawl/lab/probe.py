@@ -1,4 +1,4 @@
-"""Asking the lab's programs whether they serve, with verified TLS and its own certificates."""
+"""Readiness checks for lab components, over verified TLS with the lab's certificates."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from pawl.lab.spec import LabSpec, MachineSpec
 from pawl.model.errors import PawlError
 
 SERVES = 300.0
-"""Seconds in which a program of the lab serves: some ten on an idle machine, and several times that
-where others share its cores and its disk."""
+"""Seconds to wait for a lab component to become ready. It takes about ten on an idle host, and
+several times longer under CPU or disk contention."""
 ANSWERS = 15.0
-"""Seconds in which one question is answered."""
+"""Timeout in seconds for one request."""
 
 APPLY = "?fieldManager=pawl-lab&force=true"
 """The query of a server-side apply request."""
 
 
 class NotReady(PawlError):
-    """Something of the lab does not become ready in time."""
+    """A lab component did not become ready in time."""
 
 
 class Prober:
@@ -52,7 +52,7 @@ class Prober:
         return str(self.lab.network.address(machine.role, machine.slot))
 
     def etcd_serves(self, machine: MachineSpec) -> bool:
-        """Healthy: it knows a leader and has no alarm."""
+        """Return whether the etcd member is healthy: it has a leader and no alarms."""
         return self._says(
             self._etcd, f"https://{self.address(machine)}:2379/health", '"health":"true"'
         )
@@ -64,7 +64,7 @@ class Prober:
         return self._says(self._api, f"http://{self.address(machine)}:10256/healthz", "")
 
     def serves(self, machine: MachineSpec) -> bool:
-        """Whether the machine does what its role is for."""
+        """Return whether the machine passes the health check for its role."""
         if machine.role == "etcd":
             return self.etcd_serves(machine)
         if machine.role == "worker":
@@ -76,17 +76,17 @@ class Prober:
         return self.api_ready(self.address(machine))
 
     def unmeasured(self) -> list[str]:
-        """Return what Prometheus does not read yet, each with the reason."""
+        """Return the targets that Prometheus has not scraped successfully, each with the reason."""
         try:
             answer = self._api.get(f"{monitoring.url(self.lab)}/api/v1/targets?state=active")
             targets = answer.json()["data"]["activeTargets"]
         except (httpx2.HTTPError, ValueError, KeyError) as error:
             return [f"Prometheus itself: {error}"]
         return [
-            f"{t['scrapePool']} at {t['scrapeUrl']}: {t['lastError'] or 'not asked yet'}"
+            f"{t['scrapePool']} at {t['scrapeUrl']}: {t['lastError'] or 'not scraped yet'}"
             for t in targets
             if t["health"] != "up"
-        ] or ([] if targets else ["nothing is known to it yet"])
+        ] or ([] if targets else ["no targets discovered yet"])
 
     @staticmethod
     def _says(client: httpx2.Client, url: str, expected: str) -> bool:
@@ -99,7 +99,7 @@ class Prober:
     def request(
         self, address: str, method: str, path: str, body: dict[str, Any] | None = None
     ) -> dict[str, Any]:
-        """One API request; PATCH is a server-side apply. Raises `NotReady` with the answer."""
+        """Send one API request. PATCH is a server-side apply. Raises `NotReady` if it fails."""
         headers = {}
         if method == "PATCH":
             headers["Content-Type"] = "application/apply-patch+yaml"
@@ -118,17 +118,19 @@ class Prober:
 def wait(
     what: str, ready: Callable[[], bool], timeout: float = SERVES, interval: float = 0.25
 ) -> None:
-    """Return when `ready()` holds; `NotReady` says `what` was waited for. A question that gets no
-    answer, or a bad one, is asked again: with one API server its balancer may have none for a
-    moment. The last such answer is part of the error."""
+    """Poll until `ready()` returns true, or raise `NotReady` with `what` and the last error.
+
+    Failed requests are retried, because a load balancer with a single API server can briefly have
+    no backend.
+    """
     deadline = time.monotonic() + timeout
     while True:
-        complaint = ""
+        last_error = ""
         try:
             if ready():
                 return
         except NotReady as error:
-            complaint = f": {error}"
+            last_error = f": {error}"
         if time.monotonic() > deadline:
-            raise NotReady(f"{what} is not there after {timeout:.0f} s{complaint}")
+            raise NotReady(f"timed out after {timeout:.0f} s waiting for {what}{last_error}")
         time.sleep(interval)

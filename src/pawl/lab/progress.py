@@ -1,4 +1,4 @@
-"""Saying how far `pawl lab up` is, and how long it will still take."""
+"""Report the progress and estimated remaining time of `pawl lab up`."""
 
 from __future__ import annotations
 

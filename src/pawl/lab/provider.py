@@ -1,4 +1,4 @@
-"""The lab as pawl's provider of machines (ports/machines.py)."""
+"""The machine provider for lab clusters (see ports/machines.py)."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class LabMachines:
         return await anyio.to_thread.run_sync(read)
 
     async def add(self, name: str, role: str, pool: str, image: Image) -> Machine:
-        """Make a machine; one of that name with other versions is refused, not changed."""
+        """Create a machine. Raises `Refused` if it exists with a different role or versions."""
         if role not in OF_THE_CLUSTER:
             raise Refused([f"the lab has no role {role!r}; it has {', '.join(OF_THE_CLUSTER)}"])
 
@@ -89,13 +89,13 @@ class LabMachines:
         if spec.role != role or other:
             raise Refused(
                 [
-                    f"machine {spec.name} exists already as {spec.role} with {spec.versions}; "
-                    f"asked for was {role} with {dict(versions)}. Remove or replace it first"
+                    f"machine {spec.name} already exists as {spec.role} with {spec.versions}, "
+                    f"but {role} with {dict(versions)} was requested. Remove or replace it first"
                 ]
             )
 
     def _unless_gone(self, name: str) -> Machine | None:
-        """None for a machine that was removed while the list was read."""
+        """Return the machine, or None if it was deleted concurrently."""
         try:
             return self._fact(self._lab.machine(name))
         except (Refused, FileNotFoundError):

@@ -1,4 +1,4 @@
-"""Running the host's own tools: argv lists only, and errors that say what was run."""
+"""Run commands on the host without a shell, and include the command line in errors."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from pawl.model.errors import PawlError
 
 
 class ToolFailed(PawlError):
-    """A tool of the host ended with an error."""
+    """A command on the host failed, timed out or is not installed."""
 
 
 def run(
     argv: Sequence[str], *, check: bool = True, timeout: float = 60.0, stdin: str | None = None
 ) -> str:
-    """Run a tool and return its standard output. Raises `ToolFailed` with its complaint."""
+    """Run a command and return its standard output. Raises `ToolFailed` with its error output."""
     try:
         done = subprocess.run(
             list(argv),
@@ -32,6 +32,6 @@ def run(
     except subprocess.TimeoutExpired:
         raise ToolFailed(f"`{shlex.join(argv)}` did not end within {timeout:.0f} s") from None
     if check and done.returncode != 0:
-        said = (done.stderr or done.stdout).strip()
-        raise ToolFailed(f"`{shlex.join(argv)}` ended with {done.returncode}: {said}")
+        output = (done.stderr or done.stdout).strip()
+        raise ToolFailed(f"`{shlex.join(argv)}` ended with {done.returncode}: {output}")
     return done.stdout

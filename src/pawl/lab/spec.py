@@ -1,8 +1,8 @@
-"""What a lab and its machines are, as plain data kept in JSON files.
+"""Specifications of a lab and its machines, stored as JSON files.
 
-A lab has no daemon and no database: `lab.json` says what was asked for, one `spec.json` per machine
-says what that machine is, and everything else (running, ready) is read from the kernel and from
-the programs themselves. That is what lets an interrupted command be fixed by repeating it.
+A lab has no daemon or database. `lab.json` holds the requested configuration, and each machine has
+a `spec.json`. Runtime state is read from the kernel and the components, so an interrupted command
+can be repeated safely.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ from pawl.model.settings.layout import CONTROL_PLANE, WORKER
 
 LabRole = Literal["etcd", "control-plane", "worker", "load-balancer", "monitoring", "mirror"]
 OF_THE_CLUSTER: tuple[LabRole, ...] = ("etcd", "control-plane", "worker", "load-balancer")
-"""Roles of machines that pawl is told of; what watches the cluster is none of its hosts,
-nor is what stands for the internet."""
+"""Roles that are listed as hosts in pawl.yaml. The monitoring and mirror machines are not part of
+the cluster."""
 Topology = Literal["external", "stacked"]
 Layout = Literal["pawl", "kubeadm", "kubespray"]
-"""How a cluster is laid out: pawl's binaries and units, kubeadm's packages and static pods, or as
-kubespray has these, with etcd as a unit and no packages."""
+"""How components are installed: binaries with systemd units (`pawl`), packages and static pods
+(`kubeadm`), or kubeadm without packages and with etcd as a systemd unit (`kubespray`)."""
 
 _NAME = re.compile(r"^[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?$")
 
 
 def check_name(kind: str, name: str) -> str:
-    """Names become host names, namespaces and directories: RFC 1123 labels of up to 32 letters."""
+    """Return `name` if it is an RFC 1123 label of at most 32 characters, or raise `Refused`."""
     if not _NAME.match(name):
         raise Refused(
             [
@@ -43,11 +43,11 @@ def check_name(kind: str, name: str) -> str:
 
 
 class MachineSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """One machine: its place in the lab (kept over a replace) and its image (may change).
+    """A lab machine's role and slot, which survive replacement, and its image, which may change.
 
-    `identity` is new for each machine that is made, like a cloud's instance id. `flags` are the
-    extra flags of components that its cloud-init sets, `epoch` that of the pawl process that makes
-    it.
+    `identity` is unique to each incarnation of the machine, like a cloud instance ID. `flags` are
+    extra component flags set at first boot. `epoch` is the fencing epoch of the pawl process that
+    created the machine.
     """
 
     name: str
@@ -74,7 +74,7 @@ class MachineSpec(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def components(self) -> dict[str, str]:
-        """Component and version for everything that runs on it by pawl's layout."""
+        """The version of each component that runs on the machine."""
         if self.role == "monitoring":
             return dict(self.versions)
         names: tuple[str, ...] = ()
@@ -89,7 +89,7 @@ class MachineSpec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """What `pawl lab up` was asked for. Versions are exact."""
+    """The configuration requested with `pawl lab up`, with exact versions."""
 
     name: str
     index: int
@@ -104,12 +104,13 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
     etcd_members: int = 3
     workers: int = 3
     cri_o: int = 0
-    """Control planes of kubeadm that run CRI-O in place of containerd: the last ones."""
+    """Number of kubeadm control plane nodes, counted from the last, that use CRI-O instead of
+    containerd."""
     crictl: bool = True
     """Whether the nodes of a kubeadm lab have the cri-tools package."""
     encryption: bool = False
     scrape: float = 0.0
-    """Seconds between two readings of the lab's Prometheus; 0 for a lab without one."""
+    """Prometheus scrape interval in seconds, or 0 for a lab without monitoring."""
     token: str = ""
     """Random, fixed for the lab's life: etcd's initial cluster token."""
 
@@ -131,7 +132,7 @@ class LabSpec(msgspec.Struct, frozen=True, kw_only=True):
         pool: str = "default",
         versions: Mapping[str, str] | None = None,
     ) -> MachineSpec:
-        """Return a machine as this lab has them; `versions` if they differ from the lab's."""
+        """Return the spec of a machine in this lab. `versions` overrides the lab's versions."""
         layout = self.layout if role in ("control-plane", "worker") else "pawl"
         own = {} if layout != self.layout else self.versions
         if role == "monitoring":

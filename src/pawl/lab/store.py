@@ -1,16 +1,16 @@
-"""Where labs are kept on disk, and the locks between commands.
+"""The on-disk layout of lab clusters, and the locks that serialize lab commands.
 
     /var/lib/pawl/labs/            PAWL_LAB_ROOT
-    ├── .lock                      held for the moment in which an index or slot is chosen
+    ├── .lock                      held briefly while an index or slot is allocated
     └── NAME/                      0700
-        ├── lab.json  .lock        what was asked for; the lab's lock
-        ├── pawl.yaml              pawl's configuration of this cluster
+        ├── lab.json  .lock        the lab's specification and its lock
+        ├── pawl.yaml              pawl's configuration for this cluster
         ├── pki/  ssh/             CAs, certificates, keys, known_hosts
-        ├── disks/MACHINE/etcd     data disks: outlive their machine (disks is a link into memory)
+        ├── disks/MACHINE/etcd     data disks, which outlive their machine (disks links to tmpfs)
         └── machines/MACHINE/      spec.json, runtime.json, console.log, and upper/ work/ scratch/,
-                                   which are thrown away with the machine
+                                   which are deleted with the machine
 
-Locks are flock(2): the kernel frees them when their holder dies, however it dies.
+Locks use flock(2), so the kernel releases them when the holding process exits for any reason.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ def default_root() -> Path:
 
 
 def write(path: Path, data: bytes | str, mode: int = 0o644) -> None:
-    """Replace a file atomically, never readable by more than `mode` allows."""
+    """Replace a file atomically, without ever granting more permissions than `mode`."""
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.new-{os.getpid()}")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
@@ -47,11 +47,11 @@ def write(path: Path, data: bytes | str, mode: int = 0o644) -> None:
 
 MEMORY = Path("/dev/shm")
 MEMORY_FREE = 2 << 30
-"""Bytes that must be free there for a lab's data disks; etcd's hold some 100 MB each."""
+"""Free bytes required in /dev/shm for a lab's data disks. Each etcd disk uses about 100 MB."""
 
 
 class MachineDir:
-    """Files of one machine."""
+    """The files and directories of one lab machine."""
 
     def __init__(self, lab: Path, name: str) -> None:
         self.path = lab / "machines" / name
@@ -72,14 +72,14 @@ class MachineDir:
         write(self.spec_file, msgspec.json.format(msgspec.json.encode(spec)))
 
     def wipe(self) -> None:
-        """Throw the machine away; its data disks stay."""
+        """Delete the machine's root filesystem and runtime state, but keep its data disks."""
         for part in (self.upper, self.work, self.scratch):
             shutil.rmtree(part, ignore_errors=True)
         self.runtime_file.unlink(missing_ok=True)
 
 
 class LabDir:
-    """Files of one lab."""
+    """The files and directories of one lab cluster."""
 
     def __init__(self, root: Path, name: str) -> None:
         self.root = root
@@ -97,17 +97,19 @@ class LabDir:
         return self.path / "disks"
 
     def make_disks(self) -> None:
-        """Make the place of all data disks: in memory if this host has room, else on its disk.
+        """Create the directory for data disks, in memory if there is enough space, else on disk.
 
-        etcd wants a disk of its own. Ten machines share one here, and each sync of a member waits
-        for what all the others write: 100 ms and more, where a member's own disk takes 1 ms. Raises
-        `Refused` for a lab whose disks a reboot of this host has emptied.
+        etcd needs a dedicated disk. When ten lab machines share one, each fsync waits for the
+        writes of all the others and takes 100 ms or more instead of 1 ms.
+
+        Raises:
+            Refused: The lab's in-memory disks were lost in a reboot of the host.
         """
         if self.disks.is_symlink() and not self.disks.exists():
             raise Refused(
                 [
-                    f"the data disks of lab {self.name!r} lay in memory and went with a reboot of "
-                    f"this host: `pawl lab down --name {self.name}`, then raise it anew"
+                    f"the in-memory data disks of lab {self.name!r} were lost in a reboot of "
+                    f"this host; run `pawl lab down --name {self.name}`, then create the lab again"
                 ]
             )
         if self.disks.exists():
@@ -121,10 +123,13 @@ class LabDir:
         self.disks.symlink_to(place)
 
     def remove(self) -> None:
-        """Delete all files of the lab, those in memory too. Its record goes last: a directory that
-        holds something and no record is somebody else's, and stays."""
+        """Delete all files of the lab, including its in-memory disks.
+
+        lab.json is deleted last, because a non-empty directory without it is assumed not to belong
+        to pawl and is never removed.
+        """
         self._forget_memory()
-        lock = self.path / ".lock"  # whoever has it works on the lab, so it stays until all is gone
+        lock = self.path / ".lock"  # deleted last, so that no other command starts meanwhile
         if self.exists():
             for path in self.path.iterdir():
                 if path.is_dir() and not path.is_symlink():
@@ -137,19 +142,22 @@ class LabDir:
             self.path.rmdir()
 
     def _memory(self) -> Path:
-        """One place for each lab, whatever root it is kept under."""
+        """Return the lab's directory in /dev/shm, which is unique across lab roots."""
         root = hashlib.sha256(str(self.root.resolve()).encode()).hexdigest()[:8]
         return MEMORY / f"pawl-lab-{self.name}-{root}"
 
     def _forget_memory(self) -> None:
-        """Everyone may write to /dev/shm, so what is not root's own directory is not touched."""
+        """Delete the lab's directory in /dev/shm.
+
+        /dev/shm is world-writable, so only a real directory owned by the current user is deleted.
+        """
         place = self._memory()
         try:
             found = place.lstat()
         except FileNotFoundError:
             return
         if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid():
-            raise Refused([f"{place} is in the way and is somebody else's: look at it, remove it"])
+            raise Refused([f"{place} exists but was not created by pawl; inspect and remove it"])
         shutil.rmtree(place)
 
     def exists(self) -> bool:
@@ -161,7 +169,7 @@ class LabDir:
         except FileNotFoundError:
             known = ", ".join(labs(self.root)) or "none"
             raise Refused(
-                [f"there is no lab {self.name!r} (labs: {known}); `pawl lab up` makes one"]
+                [f"there is no lab {self.name!r} (labs: {known}); create it with `pawl lab up`"]
             ) from None
 
     def save(self, spec: LabSpec) -> None:
@@ -171,8 +179,7 @@ class LabDir:
         return MachineDir(self.path, name)
 
     def machines(self) -> list[MachineSpec]:
-        """All machines that the lab has, in boot order of their roles. One that is removed while
-        they are read is none."""
+        """Return the lab's machines in boot order, skipping any that are deleted concurrently."""
         order = ("mirror", "etcd", "control-plane", "load-balancer", "monitoring", "worker")
         found = []
         for path in self.path.glob("machines/*/spec.json"):
@@ -182,18 +189,19 @@ class LabDir:
 
     @contextlib.contextmanager
     def locked(self, *, alone: bool) -> Iterator[None]:
-        """Hold the lab: `alone` for up and down, shared for work on single machines.
+        """Lock the lab: exclusively (`alone`) for up and down, shared for single-machine commands.
 
-        Raises `Refused` at once when another command holds it, and for work in a lab that does not
-        exist, of which nothing is left behind.
+        Raises:
+            Refused: Another command holds a conflicting lock, or a shared lock was requested for a
+                lab that does not exist. No files are created for such a lab.
         """
         if not alone:
             self.read()
         self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
-        with flock(self.path / ".lock", alone=alone, wait=False) as got:
-            if not got:
+        with flock(self.path / ".lock", alone=alone, wait=False) as acquired:
+            if not acquired:
                 raise Refused(
-                    [f"another pawl lab command works on lab {self.name!r}; wait until it ends"]
+                    [f"another pawl lab command is using lab {self.name!r}; wait for it to finish"]
                 )
             yield
 

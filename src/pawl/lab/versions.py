@@ -1,8 +1,8 @@
-"""Which release a minor means in the lab.
+"""Resolve minor versions to the exact releases that lab clusters use.
 
-A lab is asked for "1.36" or "1.36.0". A bare minor is resolved by this table rather than by a
-network question, so that the same command gives the same cluster offline and next year. Any
-exact version is accepted too.
+A lab accepts a minor version ("1.36") or any exact version ("1.36.0"). Minor versions are resolved
+from a fixed table instead of a network lookup, so that the same command always creates the same
+cluster, even offline.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ KUBERNETES = {
 ETCD = {"3.4": "3.4.16", "3.5": "3.5.33", "3.6": "3.6.14", "3.7": "3.7.0"}
 
 MONITORING = {"kube-state-metrics": "2.15.0"}
-"""In the monitoring machine's image. Prometheus and Alertmanager are the host's packages."""
+"""Components in the monitoring image. Prometheus and Alertmanager come from the host's packages."""
 
 CRI_O = {"cri-o": "1.34.0"}
-"""On machines that run it in place of containerd. It serves kubelets of newer minors too."""
+"""The CRI-O release for machines that do not use containerd. It also works with newer kubelets."""
 
 _SOURCES = ("cache", "download", "conda-forge", "build")
 FETCH = ("artifact", "fetch", *(word for source in _SOURCES for word in ("--source", source)))
-"""Words after `pawl` that fetch binaries for a lab, which may run builds of this machine too."""
+"""The `pawl` arguments that fetch binaries for a lab, with local builds allowed as a source."""
 
 
 def intermediate_releases(source: str, target: str) -> list[str]:
@@ -44,9 +44,10 @@ def intermediate_releases(source: str, target: str) -> list[str]:
 
 
 def resolve(product: str, asked: str) -> str:
-    """Return the exact version for `asked`; `product` is "kubernetes" or "etcd".
+    """Return the exact version for `asked`. `product` is "kubernetes" or "etcd".
 
-    Raises `Refused` with the known minors if `asked` is neither one nor exact.
+    Raises:
+        Refused: `asked` is neither a known minor version nor an exact version.
     """
     table = {"kubernetes": KUBERNETES, "etcd": ETCD}[product]
     text = asked.strip().removeprefix("v")

@@ -1,6 +1,6 @@
-"""What runs in the lab from the start: a replicated HTTP application, and redis with its backend.
+"""The lab's sample workloads: a replicated HTTP application, and a backend that uses Redis.
 
-Both are reached by a NodePort on every worker, and by the same port of the load balancer.
+Both are exposed through a NodePort on every worker and on the same port of the load balancer.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ from pawl.lab.roles.load_balancer import NODE_PORTS
 
 NAMESPACE = "pawl-lab"
 SCRAPED = {"prometheus.io/scrape": "true", "prometheus.io/port": "8080"}
-"""Annotations of a pod whose /metrics the lab's Prometheus reads (lab/monitoring.py)."""
+"""Annotations that make the lab's Prometheus scrape a pod (see lab/monitoring.py)."""
 
 Object = dict[str, Any]
 
 
 def access() -> list[Object]:
-    """Return the one right that the API servers need from the cluster: to reach kubelets."""
+    """Return the lab's namespace and the RBAC binding that lets API servers reach kubelets."""
     user = "apiserver-kubelet-client"
     return [
         bound(f"pawl-lab:{user}", "system:kubelet-api-admin", f"kube-{user}"),
@@ -27,7 +27,7 @@ def access() -> list[Object]:
 
 
 def applications() -> list[Object]:
-    """Everything in the namespace, in the order of applying."""
+    """Return the manifests of the sample workloads, in the order in which to apply them."""
     redis = f"redis.{NAMESPACE}"
     return [
         _service("redis", 6379),
@@ -173,7 +173,7 @@ def place(item: Object) -> str:
 
 
 def rolled_out(item: Object) -> bool:
-    """Whether a Deployment or StatefulSet has all its replicas ready, or a DaemonSet its pods."""
+    """Return whether all pods of a Deployment, StatefulSet or DaemonSet are ready."""
     status = item.get("status", {})
     if "desiredNumberScheduled" in status:
         return int(status["numberReady"]) >= int(status["desiredNumberScheduled"])

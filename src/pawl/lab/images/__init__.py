@@ -1,1 +1,1 @@
-"""The source of the lab's workload program; `pawl.lab.archive` makes container images of it."""
+"""Go source of the lab's sample workloads. `pawl.lab.archive` builds container images from it."""

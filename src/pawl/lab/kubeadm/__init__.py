@@ -1,5 +1,5 @@
-"""The lab's second layout: a cluster that kubeadm made, as most people have it.
+"""The kubeadm layout for lab clusters.
 
-Everything that its machines would fetch from the internet, packages and container images, is made
-here from the programs of the artefact store and served by a machine of the lab, `mirror`.
+The packages and container images that nodes would download from the internet are built from
+binaries in the artifact cache and served by the lab's `mirror` machine.
 """

@@ -1,4 +1,4 @@
-"""CRI-O as a machine's container runtime, in place of containerd: its settings, as files."""
+"""Configuration files for lab machines that use CRI-O instead of containerd."""
 
 from __future__ import annotations
 
@@ -38,5 +38,5 @@ def render(seed: Seed, files: Files, registries: Iterable[str]) -> None:
     files.text("/etc/crio/crio.conf", _CONFIG)
     mirrors = "".join(_REGISTRY.format(name, seed.lab.network.mirror) for name in registries)
     files.text("/etc/containers/registries.conf", mirrors)
-    anything = {"default": [{"type": "insecureAcceptAnything"}]}
-    files.text("/etc/containers/policy.json", json.dumps(anything))
+    policy = {"default": [{"type": "insecureAcceptAnything"}]}
+    files.text("/etc/containers/policy.json", json.dumps(policy))

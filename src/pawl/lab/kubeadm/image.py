@@ -1,4 +1,4 @@
-"""The image of a node: kubelet, kubeadm, kubectl and cri-tools as installed and held packages."""
+"""Build the node image, with kubelet, kubeadm, kubectl and cri-tools installed as held packages."""
 
 from __future__ import annotations
 
@@ -17,27 +17,27 @@ _APT = (
     *("var/log/apt", "var/cache/apt/archives/partial", "var/lib/apt/lists/partial"),
     *("etc/apt/apt.conf.d", "etc/apt/preferences.d", "etc/apt/trusted.gpg.d"),
 )
-"""Directories without which apt complains. Nothing of this host's own is in them."""
+"""Directories that apt requires. They contain no files from the host."""
 
 
 def build(
     cache: Path, mirror: Path, version: str, archive: Path, programs: Sequence[ArtifactFile]
 ) -> Path:
-    """Return the image with Kubernetes `version` from the packages in the image `mirror`, and with
-    `programs` that no package has.
+    """Return the node image for a Kubernetes version, building it if it is not cached.
 
-    It is made if the cache has none.
+    Packages come from the image `mirror`. `programs` are additional binaries that no package
+    provides.
     """
     minor = version.rpartition(".")[0]
     source = mirror / ROOT / packages.repository(minor) / "amd64"
     script = Path(str(resources.files("pawl.lab.kubeadm") / "install.sh"))
 
     def fill(draft: Path) -> None:
-        for component in image.COMPONENTS:  # pawl's own units would win over those of packages
+        for component in image.COMPONENTS:  # these units would override the packaged ones
             (draft / f"etc/systemd/system/{component}.service").unlink(missing_ok=True)
         for directory in _APT:
             (draft / directory).mkdir(parents=True, exist_ok=True)
-        for directory in ("etc/apt", "var/lib/apt/lists"):  # the machine knows the mirror alone
+        for directory in ("etc/apt", "var/lib/apt/lists"):  # use only the lab's mirror
             image.hide(draft / directory)
         for program in programs:
             image.link(program.path, draft / "usr/local/bin" / program.name)

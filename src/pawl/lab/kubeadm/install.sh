@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs and holds the packages of one release in a machine image, as on a machine that runs it.
-# Runs in a mount namespace of its own, so that every mount is gone when it ends.
+# Installs and holds the packages of one Kubernetes release in a machine image.
+# Runs in its own mount namespace, so that its mounts are removed when it exits.
 #
 # usage: install.sh IMAGE DIRECTORY VERSION
 set -eu

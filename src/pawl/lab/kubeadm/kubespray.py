@@ -1,7 +1,8 @@
-"""A machine as kubespray lays it out: kubeadm's control plane, etcd as a unit, no packages.
+"""The kubespray layout: a kubeadm control plane, etcd as a systemd unit, and no packages.
 
-Paths, units and settings are those of kubespray 2.31 (roles/etcd, roles/kubernetes/node). Its proxy
-on each worker, by which a kubelet reaches all API servers, is a unit here and a static pod there.
+Paths, units and settings follow kubespray 2.31 (roles/etcd, roles/kubernetes/node). The one
+difference is the API server proxy on each worker, which is a systemd unit here instead of a static
+pod.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ PROGRAMS = {
         file=f"{BIN}/kubelet", flags="/etc/kubernetes/kubelet.env", variable="KUBELET_ARGS"
     ),
 }
-"""`layout.programs` of such a cluster."""
+"""The `layout.programs` setting for a kubespray cluster."""
 _INSTALLED = ("kubelet", "kubeadm", "kubectl", "etcd", "etcdctl", "etcdutl", "crictl")
 _PKI = "/etc/kubernetes/ssl"
 _ETCD_PKI = "/etc/ssl/etcd/ssl"
@@ -94,7 +95,7 @@ ExecStartPost=/bin/systemctl restart kubelet.service
 def build(
     cache: Path, fetch: Callable[[str, str], Artifact], version: str, etcd: str, archive: Path
 ) -> Path:
-    """Return the image with the programs of a release; make it if the cache has none."""
+    """Return the image with the binaries of a release, building it if it is not cached."""
     wanted = {"kubernetes": version, "kubeadm": version, "etcd": etcd, "crictl": CRICTL}
     files = {f.name: f for name, at in wanted.items() for f in fetch(name, at).files}
 
@@ -107,7 +108,7 @@ def build(
 
 
 def render(seed: Seed, files: Files) -> None:
-    """Everything that makes that image into this machine."""
+    """Add the first-boot files of a kubespray node."""
     node.host(seed, files)
     _kubelet(seed, files)
     if seed.machine.role == "control-plane":
@@ -161,7 +162,7 @@ def _etcd(seed: Seed, files: Files) -> None:
     files[f"{_ETCD_PKI}/ca.pem"] = File(seed.pki.ca("etcd-ca"))
     hosts = (name, address, "127.0.0.1", "localhost")
     pairs = {f"member-{name}": seed.pki.pair(f"etcd-{name}", "etcd-ca", name, hosts=hosts)}
-    for m in seed.with_etcd():  # every API server is told to take that of the first one
+    for m in seed.with_etcd():  # all API servers use the first member's certificate
         pairs[f"node-{m.name}"] = seed.pki.pair(f"etcd-node-{m.name}", "etcd-ca", m.name)
     for stem, (certificate, key) in pairs.items():
         files[f"{_ETCD_PKI}/{stem}.pem"] = File(certificate)
@@ -197,7 +198,7 @@ def _etcd(seed: Seed, files: Files) -> None:
 
 
 def _initial(seed: Seed) -> list[dict[str, Any]]:
-    """Return the configuration with which `kubeadm init` uses an etcd that it does not run."""
+    """Return the `kubeadm init` configuration for an external etcd cluster."""
     documents = node.initial(seed)
     (cluster,) = (d for d in documents if d["kind"] == "ClusterConfiguration")
     own = f"{_ETCD_PKI}/node-{seed.machine.name}"

@@ -48,7 +48,7 @@ _REGISTRY = """\
 
 
 def render(seed: Seed, files: Files) -> None:
-    """Everything that makes the image with the packages into this node."""
+    """Add the first-boot files of a kubeadm node."""
     host(seed, files)
     files.text(
         "/etc/apt/sources.list.d/kubernetes.list",
@@ -60,7 +60,7 @@ def render(seed: Seed, files: Files) -> None:
 
 
 def host(seed: Seed, files: Files) -> None:
-    """Write what the machine has before there is a cluster: a container runtime, and names."""
+    """Add the files that configure the container runtime, the CNI and name resolution."""
     mirror = str(seed.lab.network.mirror)
     files.text(
         "/etc/containerd/config.toml",
@@ -79,7 +79,7 @@ def host(seed: Seed, files: Files) -> None:
     files.text("/etc/cni/net.d/10-lab.conflist", json.dumps(worker.cni(seed), indent=1))
     hosts = files["/etc/hosts"].content.decode()
     files.text("/etc/hosts", f"{hosts}{mirror} pkgs.k8s.io\n")
-    # CoreDNS forwards to a name server and does not start without one; none answers there.
+    # CoreDNS does not start without an upstream name server. Nothing listens at this address.
     files.text("/etc/resolv.conf", f"nameserver {seed.lab.network.gateway}\n")
     files.enable("pawl-cgroups.service", runtime, "kubeadm.service")
     if seed.machine.role == "worker":
@@ -87,10 +87,10 @@ def host(seed: Seed, files: Files) -> None:
 
 
 def authorities(seed: Seed, files: Files, pki: str) -> None:
-    """Write the lab's own authorities, which kubeadm then uses.
+    """Add the lab's certificate authorities for kubeadm to use.
 
-    So the certificates of pawl and the balancer are valid in the cluster, and control planes join
-    without --upload-certs.
+    This makes the certificates of pawl and the load balancer valid in the cluster, and lets control
+    plane nodes join without --upload-certs.
     """
     for path, authority in (
         ("ca", "ca"),
@@ -106,8 +106,11 @@ def authorities(seed: Seed, files: Files, pki: str) -> None:
 def first_boot(
     seed: Seed, files: Files, init: list[dict[str, Any]], kubeadm: str, *, then: str = ""
 ) -> None:
-    """Init on the first control plane, join everywhere else. Control planes join one after the
-    other, since etcd takes one learner at a time. `then`: lines for the unit, for afterwards."""
+    """Add the unit that runs `kubeadm init` on the first control plane node, or `kubeadm join`.
+
+    Control plane nodes join one at a time, because etcd accepts only one learner. `then` is
+    appended to the unit file.
+    """
     planes = [m for m in seed.machines if m.role == "control-plane"]
     waits = _WAIT.format(seed.lab.network.mirror, 80)
     runtime, _ = _runtime(seed.machine)
@@ -116,7 +119,7 @@ def first_boot(
     else:
         verb, documents = "join", [_join(seed)]
         if seed.machine in planes:
-            # All pull at once, while the first one inits, and not one after the other as they join.
+            # Pull images in parallel during `kubeadm init`, instead of serially during each join.
             files.text(_PULL_FILE, yaml.safe_dump_all(init), 0o600)
             waits += f"ExecStartPre={kubeadm} config images pull --config {_PULL_FILE}\n"
             waits += _WAIT.format(seed.address(planes[planes.index(seed.machine) - 1]), 6443)
@@ -126,7 +129,7 @@ def first_boot(
 
 
 def _runtime(machine: MachineSpec) -> tuple[str, str]:
-    """Return the unit of its container runtime, and where that listens."""
+    """Return the systemd unit and the socket of the machine's container runtime."""
     if "cri-o" in machine.versions:
         return "crio.service", crio.SOCKET
     return "containerd.service", worker.SOCKET
@@ -143,7 +146,7 @@ def _registration(seed: Seed) -> dict[str, Any]:
         "kubeletExtraArgs": _flags(
             seed, {"node-ip": seed.address(), "node-labels": f"pawl.dev/pool={seed.machine.pool}"}
         ),
-        # An error because of cgroup v1, where this host has that.
+        # This check fails on hosts with cgroup v1.
         "ignorePreflightErrors": ["SystemVerification"],
     }
 
@@ -181,7 +184,7 @@ def _join(seed: Seed) -> dict[str, Any]:
 
 
 def initial(seed: Seed) -> list[dict[str, Any]]:
-    """Return what `kubeadm init` is told."""
+    """Return the configuration documents for `kubeadm init`."""
     network = seed.lab.network
     # The same flags as in lab/roles/control_plane.py. With a single API server, a shutdown delay
     # only extends the downtime.
@@ -192,7 +195,7 @@ def initial(seed: Seed) -> list[dict[str, Any]]:
         {
             "apiVersion": _api_version(seed),
             "kind": "InitConfiguration",
-            # Valid for ever, so that a machine can be added at any time.
+            # The token never expires, so that a machine can be added at any time.
             "bootstrapTokens": [{"token": _token(seed), "ttl": "0s"}],
             "localAPIEndpoint": _endpoint(seed),
             "nodeRegistration": _registration(seed),
@@ -224,7 +227,7 @@ def initial(seed: Seed) -> list[dict[str, Any]]:
             "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
             "kind": "KubeProxyConfiguration",
             "mode": "iptables",
-            # The table of connections belongs to the host's kernel: leave its size alone.
+            # The conntrack table belongs to the host's kernel, so do not resize it.
             "conntrack": {"maxPerCore": 0, "min": 0},
         },
     ]

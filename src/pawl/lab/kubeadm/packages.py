@@ -1,8 +1,8 @@
-"""Debian packages of kubelet, kubeadm, kubectl and cri-tools, and the repository that has them.
+"""Build Debian packages of kubelet, kubeadm, kubectl and cri-tools, and their repository.
 
-Names, versions, files and units are those of the packages of pkgs.k8s.io
-(https://github.com/kubernetes/release, cmd/krel/templates/latest), and so is the repository: flat,
-one for each minor.
+Names, versions, files and units match the packages on pkgs.k8s.io
+(https://github.com/kubernetes/release, cmd/krel/templates/latest). Like there, each minor version
+has its own flat repository.
 """
 
 from __future__ import annotations
@@ -71,11 +71,11 @@ _DEPENDS = {
     "kubeadm": "kubelet (>= 1.19.0), kubectl (>= 1.19.0)",
 }
 _PACKAGED = {"crictl": "cri-tools"}
-"""Program -> its package, where that is called otherwise."""
+"""Package names of the binaries whose package is named differently."""
 
 
 def repository(minor: str) -> str:
-    """Path of the repository of "1.36" on its server."""
+    """Return the repository path for a minor version, such as "1.36"."""
     return f"core:/stable:/v{minor}/deb"
 
 
@@ -98,7 +98,7 @@ def publish(root: Path, minor: str, binaries: Iterable[Binary]) -> None:
 
 
 def _package(directory: Path, program: str, version: str, binary: Path) -> str:
-    """Build the package of `program`; returns its paragraph of the index."""
+    """Build the package for one binary and return its entry for the Packages index."""
     name = _PACKAGED.get(program, program)
     control = (
         f"Package: {name}\nVersion: {revision(version)}\nArchitecture: {_architecture()}\n"

@@ -1,7 +1,7 @@
-"""Container images of registry.k8s.io as files, which `labapp mirror` serves as a registry.
+"""Write OCI images as files, which `labapp mirror` serves in place of registry.k8s.io.
 
-An image is one layer with the programs, a configuration and a manifest, by the OCI image
-specification. Layers are plain archives: compressing them would cost more than it saves here.
+Each image has one layer of binaries, a configuration and a manifest. Layers are uncompressed,
+because compression would take longer than it saves on a local network.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ from pawl.lab.store import write
 _KIND = "application/vnd.oci.image."
 BIN = "/usr/local/bin"
 _PATH = f"PATH={BIN}:/usr/sbin:/usr/bin:/sbin:/bin"
-"""kubeadm's manifests name most programs without their directory."""
+"""kubeadm's manifests refer to most binaries without a path."""
 
 
 def publish(
     root: Path, image: str, files: Mapping[str, Path], entry_point: Iterable[str] = ()
 ) -> None:
-    """Write an image ("etcd:3.6.8-0") below `root`, with `files`: path in the image -> file here.
-    It starts with `entry_point`, else with the first file.
+    """Write an image, such as "etcd:3.6.8-0", under `root`.
 
-    The image also gets the dynamic loader and the shared libraries that its files need.
+    `files` maps paths in the image to local files. The dynamic loader and shared libraries that
+    they need are added. The entry point defaults to the first file.
     """
     libraries = {str(file): file for source in files.values() for file in closure(source)[1:]}
     archive = layer({path: source.read_bytes() for path, source in {**libraries, **files}.items()})
@@ -56,7 +56,7 @@ def _descriptor(kind: str, digest: str, content: bytes) -> dict[str, Any]:
 
 
 def _blob(root: Path, content: bytes) -> str:
-    """Keep `content` under its digest, which is returned."""
+    """Store a blob under its digest and return the digest."""
     digest = f"sha256:{hashlib.sha256(content).hexdigest()}"
     if not (root / "blobs" / digest).exists():
         write(root / "blobs" / digest, content)

@@ -1,10 +1,10 @@
-"""Addresses of a lab: everything inside 198.18.0.0/15.
+"""IP address allocation for lab clusters, within 198.18.0.0/15.
 
-RFC 2544 reserves that range for benchmarks, so it is never somebody's network. Each lab takes one
-index of 64 and with it three slices that no other lab has: a /24 for hosts, a /24 for Services
-and a /22 for pods, cut into 32 node ranges of 29 pods. Addresses follow from the role and number
-of a machine alone, so every machine can be given all static pod routes when its interface is made,
-as a cloud's route table would: adding a worker changes no other machine.
+RFC 2544 reserves this range for benchmarks, so it does not overlap real networks. Each lab has one
+of 64 indexes, which determines a /24 for hosts, a /24 for Services and a /22 for pods. The pod
+range is split into 32 node ranges of 29 pods. A machine's address depends only on its role and
+slot, so all static pod routes can be set up in advance, and adding a worker changes no other
+machine.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from ipaddress import IPv4Address, IPv4Network
 MAX_LABS = 64
 MAX_WORKERS = 24
 MAX_CONTROL_PLANES = 8
-"""Together the 32 node ranges: control planes that kubeadm makes are nodes too."""
+"""Workers and control plane nodes share the 32 node ranges, because kubeadm runs a kubelet on
+both."""
 
 # role -> (first host number, how many); .1 is the host itself.
 _HOSTS = {
@@ -35,7 +36,7 @@ def capacity(role: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """The three slices of lab number `index`."""
+    """The host, Service and pod address ranges of the lab with this index."""
 
     index: int
 
@@ -86,7 +87,7 @@ class Network:
         return ranges[slot if role == "worker" else MAX_WORKERS + slot]
 
     def pod_routes(self) -> dict[IPv4Network, IPv4Address]:
-        """Pod range -> address of its node, for each node that there can be."""
+        """Return the node address for the pod range of every possible node."""
         return {
             self.node_pods(role, slot): self.address(role, slot)
             for role in ("worker", "control-plane")
@@ -98,5 +99,5 @@ class Network:
         return f"pawl{self.index}"
 
     def interface(self, role: str, slot: int) -> str:
-        """Name of the host's end of a machine's cable (15 characters at most)."""
+        """Return the name of the host side of a machine's veth pair (at most 15 characters)."""
         return f"pawl{self.index}-{int(self.address(role, slot)) & 0xFF}"

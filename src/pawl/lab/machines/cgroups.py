@@ -1,10 +1,10 @@
-"""A control group for each machine: the one authority on which processes belong to it.
+"""Manage one cgroup per lab machine, which determines the processes that belong to it.
 
-Each machine gets `pawl/LAB/MACHINE` in every mounted hierarchy before its supervisor starts, so all
-that ever runs in it is inside, whatever it forks and however its parents die. A process cannot
-leave, because nspawn gives the machine a cgroup namespace of its own. So `kill` finds everything
-without looking at names, and cannot hit another lab. Without it the machines would also share
-`/system.slice` and `/kubepods` of the host and remove each other's groups.
+A machine's supervisor starts in `pawl/LAB/MACHINE` in every mounted hierarchy, so all its
+descendants are in that cgroup. They cannot leave it, because nspawn gives the machine its own
+cgroup namespace. `kill` therefore finds every process without matching names and never affects
+another lab. Separate cgroups also keep machines from sharing the host's `/system.slice` and
+`/kubepods` and deleting each other's groups.
 """
 
 from __future__ import annotations
@@ -17,11 +17,10 @@ from pathlib import Path
 
 ROOT = Path("/sys/fs/cgroup")
 PERIOD_US = 20_000
-"""Length of a scheduling period in microseconds: short, so that a machine which has used its share
-is not away for long."""
+"""CFS period in microseconds. It is short so that a throttled machine pauses only briefly."""
 
 MACHINES = 10
-"""Machines of an ordinary lab."""
+"""Number of machines in a typical lab."""
 
 
 def hierarchies() -> list[Path]:
@@ -45,7 +44,7 @@ def _inherit_cpuset(group: Path) -> None:
 
 
 def _weigh(group: Path) -> None:
-    """All machines of a lab together weigh like `MACHINES` processes of this host, not like one."""
+    """Give the cgroup the CPU weight of `MACHINES` host processes instead of one."""
     if (group / "cpu.shares").exists():
         (group / "cpu.shares").write_text(str(1024 * MACHINES))
     elif (group / "cpu.weight").exists():
@@ -53,11 +52,10 @@ def _weigh(group: Path) -> None:
 
 
 def _one_cpu(group: Path, share: int) -> None:
-    """Limit a machine to one CPU, as a small VM has.
+    """Limit a machine to one CPU, like a small VM.
 
-    Without the limit a machine that boots, or an API server that starts, takes every core of this
-    host, and its neighbours, which would have cores of their own, seem to stall. `share` is its
-    part if the host has too few for all.
+    Without the limit, a booting machine or a starting API server uses every core and stalls the
+    other machines. `share` is the machine's relative weight under CPU contention.
     """
     if (group / "cpu.cfs_quota_us").exists():
         (group / "cpu.cfs_period_us").write_text(str(PERIOD_US))
@@ -69,8 +67,10 @@ def _one_cpu(group: Path, share: int) -> None:
 
 
 def create(lab: str, machine: str, share: int = 1) -> list[Path]:
-    """Make the machine's group in each hierarchy; returns their `cgroup.procs` files. `share`: how
-    much CPU it gets, beside a machine of one share, while both want more than there is."""
+    """Create the machine's cgroup in each hierarchy and return the `cgroup.procs` files.
+
+    `share` is the machine's relative weight under CPU contention.
+    """
     files = []
     for hierarchy in hierarchies():
         group = hierarchy
@@ -96,7 +96,7 @@ def pids(lab: str, machine: str | None = None) -> set[int]:
 
 
 def each_pid(lab: str, machine: str | None = None) -> Iterator[int]:
-    """Yield the same, once for each hierarchy; groups are read only as far as the caller goes."""
+    """Lazily yield the PIDs of a machine or lab, once for each cgroup hierarchy."""
     for group in _groups(lab, machine):
         for directory, _, _ in os.walk(group):
             try:
@@ -107,8 +107,11 @@ def each_pid(lab: str, machine: str | None = None) -> Iterator[int]:
 
 
 def kill(lab: str, machine: str | None = None) -> None:
-    """SIGKILL everything inside until nothing is left; TimeoutError names what would not die. A
-    process that waits for a disk dies when that answers."""
+    """Send SIGKILL to all processes of a machine or lab until none remain.
+
+    A process blocked on disk I/O exits only when the I/O completes. Raises TimeoutError if any
+    survive for 300 seconds.
+    """
     deadline = time.monotonic() + 300
     while alive := pids(lab, machine):
         for pid in alive:
@@ -122,7 +125,7 @@ def kill(lab: str, machine: str | None = None) -> None:
 
 
 def remove(lab: str, machine: str | None = None) -> None:
-    """Remove the emptied groups, deepest first, and the parents when nobody else uses them."""
+    """Remove empty cgroups, deepest first, and their parents if they are unused."""
     for group in _groups(lab, machine):
         for directory, _, _ in os.walk(group, topdown=False):
             _rmdir(Path(directory))
@@ -136,7 +139,8 @@ def remove(lab: str, machine: str | None = None) -> None:
 
 
 def _rmdir(group: Path) -> None:
-    # The kernel answers EBUSY for some milliseconds after the last process is gone, busy ones more.
+    # The kernel returns EBUSY for a few milliseconds after the last process exits, longer under
+    # load.
     end = time.monotonic() + 60
     while True:
         try:

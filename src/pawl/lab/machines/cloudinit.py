@@ -1,8 +1,7 @@
-"""First-boot configuration: what cloud-init would write on a machine made from an image.
+"""Generate a lab machine's first-boot configuration, like cloud-init on a VM.
 
-`render` is given the machine's spec and everything of the lab that it may know, and returns files.
-Nothing is computed on the machine, so a machine that is made anew comes up by itself with the
-flags, certificates and units of its role.
+All files are generated on the host, so a recreated machine boots with the flags, certificates and
+units of its role without further setup.
 """
 
 from __future__ import annotations
@@ -21,14 +20,14 @@ from pawl.model.settings.layout import LayoutConfig
 from pawl.model.version import Minor
 
 USER = "ops"
-"""Who pawl logs in as, as in most companies: somebody with sudo. Root can log in too."""
+"""The user with sudo rights that pawl logs in as. Root login is also allowed."""
 _SUDOERS = f"""\
 Defaults env_reset, use_pty, secure_path="/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 root ALL=(ALL:ALL) ALL
 {USER} ALL=(root) NOPASSWD: ALL
 """
 _FIRST_PERSON, _NOBODY = 1000, 65534
-"""User ids below the first are of the system (Debian policy, 9.2.2)."""
+"""UIDs below 1000 are system accounts (Debian policy, 9.2.2)."""
 
 
 class File(msgspec.Struct, frozen=True):
@@ -39,7 +38,7 @@ class File(msgspec.Struct, frozen=True):
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):
-    """What a machine may know of its lab."""
+    """The inputs for generating a machine's first-boot configuration."""
 
     lab: LabSpec
     machine: MachineSpec
@@ -53,7 +52,7 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def api(self) -> str:
-        """What clients connect to: the load balancer."""
+        """The API endpoint for clients, which is the load balancer."""
         return f"https://{self.lab.network.load_balancer}:6443"
 
     @property
@@ -66,7 +65,7 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Files(dict[str, File]):
-    """Absolute path -> file, with the few shapes that the roles share."""
+    """A machine's files by absolute path, with helpers for common file types."""
 
     def text(self, path: str, content: str, mode: int = 0o644) -> None:
         self[path] = File(content.encode(), mode)
@@ -78,14 +77,16 @@ class Files(dict[str, File]):
     def kubeconfig(
         self, seed: Seed, path: str, pair: str, user: str, *, server: str = "", group: str = ""
     ) -> None:
-        """Write that of `user`, whose certificate is kept as `pair`. Without `server` it leads to
-        the load balancer."""
+        """Add a kubeconfig for `user` with the certificate named `pair`.
+
+        `server` defaults to the load balancer.
+        """
         held = seed.pki.pair(pair, "ca", user, organization=group)
         text = kubeconfig(server or seed.api, seed.pki.ca("ca"), held, user)
         self.text(path, text, 0o600)
 
     def flags(self, seed: Seed, component: str, flags: Sequence[str]) -> None:
-        """Write the component's flags file; flags of the machine's image come last, so they win."""
+        """Add the component's flags file. Flags in the machine's spec override the given ones."""
         extra = seed.machine.flags.get(component, ())
         named = {f.split("=", 1)[0] for f in extra}
         line = " ".join([*(f for f in flags if f.split("=", 1)[0] not in named), *extra])
@@ -93,7 +94,7 @@ class Files(dict[str, File]):
         self.text(f"{directory}/{component}.env", f"FLAGS={line}\n")
 
     def enable(self, *units: str) -> None:
-        """Units that start at boot; written as links (see `Machine.write`)."""
+        """Enable systemd units at boot by adding symlinks (see `LabMachine.write`)."""
         for unit in units:
             self[f"/etc/systemd/system/multi-user.target.wants/{unit}"] = File(
                 f"/etc/systemd/system/{unit}".encode(), LINK
@@ -105,8 +106,8 @@ LINK = -1
 
 
 def render(seed: Seed) -> Files:
-    """Everything that makes the image into this machine."""
-    from pawl.lab.roles import parts  # the roles import the shapes above
+    """Return all first-boot files of a machine."""
+    from pawl.lab.roles import parts  # avoids a circular import
 
     files = Files()
     _host(seed, files)

@@ -1,12 +1,12 @@
-"""A delay line for packets, in user space: `python -m pawl.lab.machines.delayline MILLISECONDS`.
+"""Delay packets in user space: `python -m pawl.lab.machines.delayline MILLISECONDS`.
 
-Kernels often lack `sch_netem`, and all have NFQUEUE. An iptables rule with `--queue-bypass` hands
-packets to this program, which holds each for a while and lets it pass. Only their numbers come
-here, not their contents. When it ends, for whatever reason, the kernel lets everything pass; it
-ends when its standard input does, so it cannot outlive the pawl that started it.
+Many kernels lack `sch_netem`, but all have NFQUEUE. An iptables rule with `--queue-bypass` queues
+packets for this process, which receives only their IDs and accepts each one after the delay. If the
+process exits, the kernel accepts all packets. It exits when its standard input closes, so it cannot
+outlive the pawl process that started it.
 
-Protocol: linux/netfilter/nfnetlink_queue.h. Network byte order inside attributes, host order in the
-netlink headers.
+The protocol is defined in linux/netfilter/nfnetlink_queue.h. Attributes use network byte order, and
+netlink headers use host byte order.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ PACKET, CONFIG, VERDICT_UP_TO = SUBSYSTEM | 0, SUBSYSTEM | 2, SUBSYSTEM | 3
 BIND, COPY_META, ACCEPT, FAIL_OPEN = 1, 1, 1, 1
 REQUEST = 1
 LONGEST_QUEUE = 20_000
-"""Packets held at most; beyond it they pass undelayed."""
+"""Maximum number of queued packets. Further packets pass without delay."""
 
 
 def attribute(kind: int, data: bytes) -> bytes:
@@ -42,7 +42,7 @@ def message(kind: int, *attributes: bytes) -> bytes:
 
 
 def accept_up_to(number: int) -> bytes:
-    """Let pass every packet up to this one."""
+    """Return a verdict message that accepts all packets up to the given packet ID."""
     return message(VERDICT_UP_TO, attribute(2, struct.pack("!II", ACCEPT, number)))
 
 
@@ -62,7 +62,7 @@ def setup() -> bytes:
 
 
 def numbers(data: bytes) -> list[int]:
-    """Return the numbers of the received packets; raise OSError for an error message."""
+    """Return the packet IDs in netlink data. Raises OSError if it contains an error message."""
     found = []
     while len(data) >= 16:
         length, kind, _, _, _ = struct.unpack_from("=IHHII", data)
@@ -84,7 +84,7 @@ def numbers(data: bytes) -> list[int]:
 
 
 def hold(seconds: float) -> None:
-    """Until standard input ends."""
+    """Delay each queued packet by `seconds` until standard input closes."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as link:
         link.bind((0, 0))
         with contextlib.suppress(OSError):

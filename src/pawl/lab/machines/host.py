@@ -1,4 +1,4 @@
-"""What the host must offer, and the few host-wide limits that the lab raises."""
+"""Check the host's prerequisites for lab clusters and raise its kernel limits."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _TOOLS = {
     "unshare": "util-linux",
     "sysctl": "procps",
 }
-"""Program -> the Debian package that has it. Machines see the host's /usr."""
+"""Required commands and their Debian packages. Lab machines share the host's /usr."""
 
 _MONITORING = {
     "prometheus": "prometheus",
@@ -40,10 +40,10 @@ _LIMITS = {
 
 
 def check(*, monitoring: bool = False, cri_o: bool = False) -> None:
-    """Raise `Refused` with everything that is missing here, all at once."""
+    """Raise `Refused` with a list of all prerequisites that the host is missing."""
     reasons = []
     if os.geteuid() != 0:
-        reasons.append("the lab makes namespaces and mounts: run it as root")
+        reasons.append("the lab creates namespaces and mounts; run it as root")
     more = (_MONITORING if monitoring else {}) | (_CRI_O if cri_o else {})
     for tool, package in (_TOOLS | more).items():
         path = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
@@ -61,10 +61,10 @@ def check(*, monitoring: bool = False, cri_o: bool = False) -> None:
 
 def raise_limits() -> None:
     """Raise host-wide limits that several labs would hit; never lowers one."""
-    for name, wanted in _LIMITS.items():
+    for name, minimum in _LIMITS.items():
         path = Path("/proc/sys") / name
         try:
-            if int(path.read_text()) < wanted:
-                path.write_text(str(wanted))
+            if int(path.read_text()) < minimum:
+                path.write_text(str(minimum))
         except OSError:
             continue

@@ -1,10 +1,9 @@
-"""Machine images: an overlay layer that holds given versions, as a cloud image would.
+"""Build machine images: overlayfs layers that contain specific component versions.
 
-An image is a directory below the cache, named by the digest of what went in (versions, checksums of
-the binaries, unit files, container images), and never changed after its rename into place.
-Binaries are hard links to the artefact cache where both are on one file system, so an image costs
-almost no disk. Directories of the host that a machine must not see are covered by empty opaque
-ones.
+An image is an immutable directory in the cache, named after the digest of its inputs (versions,
+checksums, unit files and container images). Binaries are hard links into the artifact cache where
+possible, so an image uses almost no disk space. Empty opaque directories hide the host directories
+that a machine must not see.
 """
 
 from __future__ import annotations
@@ -33,10 +32,11 @@ COMPONENTS = {
     "kubectl": ("kubernetes", ("kubectl",)),
     "kube-state-metrics": ("kube-state-metrics", ("kube-state-metrics",)),
 }
-"""Component -> its product and the programs in its directory (the layout of pawl's hosts)."""
+"""The product and the binaries of each component in the `units` layout."""
 
 _SYSTEM = {"bin", "sbin", "usr", "etc", "var", "dev", "proc", "sys", "run", "boot"}
-"""Directories of an operating system, beside every `lib*` (hier(7)); all else is the host's own."""
+"""Operating system directories, in addition to `lib*` (hier(7)). All others are hidden from
+machines."""
 _HIDDEN_DEEP = (
     "var/lib/pawl", "var/log", "var/cache", "var/tmp", "var/backups", "var/lib/containerd",
     "var/lib/containers", "var/lib/kubelet", "var/lib/etcd", "var/lib/redis", "var/lib/prometheus",
@@ -44,8 +44,8 @@ _HIDDEN_DEEP = (
     "etc/kubernetes", "etc/prometheus", "etc/systemd/system", "usr/local",
 )  # fmt: skip
 
-# Services of the host that have no business in a machine. udev, sysctl and modules would reach
-# through the writable /sys and /proc/sys to the host itself.
+# Host services that must not run in a lab machine. udev, sysctl and module loading would change the
+# host through the writable /sys and /proc/sys.
 _MASKED = (
     "apparmor.service", "apt-daily.service", "apt-daily.timer", "apt-daily-upgrade.service",
     "apt-daily-upgrade.timer", "console-getty.service", "cron.service",
@@ -74,13 +74,13 @@ def build(
     artifacts: Mapping[str, Artifact],
     archive: Path,
 ) -> Path:
-    """Return the directory of the image with `versions`; make it if the cache has none.
+    """Return the directory of the image for `versions`, building it if it is not cached.
 
-    `versions` are by product (kubernetes, etcd), `artifacts` has the verified programs of each, and
-    `archive` holds the container images. Raises `ArtifactError`.
+    `versions` and `artifacts` are keyed by product (kubernetes, etcd). `archive` holds the
+    container images. Raises `ArtifactError` if a binary is missing.
     """
-    programs: dict[str, Path] = {}
-    sums: dict[str, str] = {}
+    binaries: dict[str, Path] = {}
+    checksums: dict[str, str] = {}
     for component, (product, names) in COMPONENTS.items():
         if product not in versions:
             continue
@@ -90,21 +90,21 @@ def build(
             try:
                 file = artifacts[product].file(name)
             except KeyError as missing:
-                raise ArtifactError(f"the machine image needs it, but {missing}") from None
+                raise ArtifactError(f"cannot build the machine image: {missing}") from None
             path = f"opt/pawl/{component}/{versions[product]}/{name}"
-            programs[path], sums[path] = file.path, file.sha256
+            binaries[path], checksums[path] = file.path, file.sha256
 
     def fill(draft: Path) -> None:
-        _install(draft, programs)
+        _install(draft, binaries)
 
-    return make(cache, [f"{path} {sums[path]}" for path in sorted(programs)], archive, fill)
+    return make(cache, [f"{path} {checksums[path]}" for path in sorted(binaries)], archive, fill)
 
 
 def make(cache: Path, inputs: Sequence[str], archive: Path, fill: Callable[[Path], None]) -> Path:
-    """Return the image of `inputs`; make it if the cache has none.
+    """Return the image identified by `inputs`, building it if it is not cached.
 
-    It holds what each machine has, the container images `archive`, and what `fill` puts into the
-    directory that it is given.
+    The image contains the base files of every machine, the container images in `archive`, and the
+    files that `fill` writes to the directory passed to it.
     """
     files = {f.name: f.read_bytes() for f in _shipped()}
     digest = hashlib.sha256()
@@ -125,7 +125,7 @@ def make(cache: Path, inputs: Sequence[str], archive: Path, fill: Callable[[Path
 
 
 def _hidden() -> tuple[str, ...]:
-    """Return which of the host's own directories look empty to a machine."""
+    """Return the host directories that appear empty inside a machine."""
     own = sorted(
         d.name
         for d in Path("/").iterdir()
@@ -166,13 +166,13 @@ def _fill(draft: Path, files: Mapping[str, bytes], archive: Path) -> None:
 
 
 def hide(directory: Path) -> None:
-    """Make `directory` of an image cover the host's: a machine sees what the image has there."""
+    """Make an image directory opaque, so that it hides the host's directory at the same path."""
     directory.mkdir(parents=True, exist_ok=True)
     os.setxattr(directory, "trusted.overlay.opaque", b"y")
 
 
 def _install(draft: Path, programs: Mapping[str, Path]) -> None:
-    """Programs in pawl's layout of a host."""
+    """Install binaries into an image in the `units` layout."""
     for path, source in programs.items():
         target = draft / path
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -186,7 +186,7 @@ def _install(draft: Path, programs: Mapping[str, Path]) -> None:
 
 
 def _place(draft: Path, name: str, content: bytes) -> None:
-    """Shipped files carry their destination in their kind: units, or scripts for /usr/local/lib."""
+    """Install a bundled file: units in /etc/systemd/system, scripts in /usr/local/lib/pawl."""
     unit = name.endswith((".service", ".target"))
     target = draft / ("etc/systemd/system" if unit else "usr/local/lib/pawl") / name
     target.parent.mkdir(parents=True, exist_ok=True)

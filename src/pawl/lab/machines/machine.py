@@ -1,8 +1,8 @@
-"""One machine's life: written, booted, found again, ended.
+"""Configure, boot, inspect and stop one lab machine.
 
-The machine is `systemd-nspawn --boot` on overlay layers, inside its kept network namespace and its
-own control group. Its supervisor is detached from whoever started it. Nothing is found by name:
-the supervisor by recorded pid and start time, everything else by the control group.
+A machine is `systemd-nspawn --boot` on overlayfs, in a persistent network namespace and its own
+cgroup. Its supervisor is detached from the process that started it. The supervisor is identified by
+its PID and start time, and all other processes by the cgroup.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ from pawl.model.errors import PawlError
 from pawl.probes.process import start_time
 
 SSH_ANSWERS = 300.0
-"""Seconds until a booting machine must answer; 1 s is usual, nine at once took 7 s on an idle
-machine."""
+"""Seconds to wait for SSH on a booting machine. One machine usually takes 1 s, and nine in parallel
+took 7 s on an idle host."""
 
 SHARES = {"etcd": 4, "control-plane": 4, "load-balancer": 4}
-"""CPU beside a worker's one share. A worker that boots, or starts pods, takes nothing from the
-control plane of a real cluster, which has CPUs of its own."""
+"""CPU weights relative to a worker. In a real cluster the control plane has its own CPUs, so busy
+workers must not slow it down."""
 
 _SCRATCH = ("var/lib/containerd", "var/lib/containers", "var/lib/kubelet")
-"""Directories of a node that cannot lie on an overlay."""
+"""Node directories that cannot be on overlayfs."""
 
 
 class BootFailed(PawlError):
-    """A machine does not come up."""
+    """A lab machine failed to boot."""
 
 
 class Runtime(msgspec.Struct, frozen=True, kw_only=True):
-    """Who supervises the machine: pid, and start time in clock ticks so no other is mistaken."""
+    """The supervisor's PID and its start time in clock ticks, which guards against PID reuse."""
 
     pid: int
     started: int
@@ -52,7 +52,7 @@ class Runtime(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def forget(lab: str, machine: str) -> None:
-    """Remove what nspawn keeps below /run for a machine, and leaves when it is killed."""
+    """Remove the directory under /run that nspawn leaves behind when it is killed."""
     with contextlib.suppress(OSError):
         Path(f"/run/systemd/nspawn/propagate/{lab}.{machine}").rmdir()
 
@@ -76,7 +76,7 @@ class LabMachine:
             return None
 
     def supervisor(self) -> int | None:
-        """Pid of the living supervisor."""
+        """Return the supervisor's PID, or None if it is not running."""
         known = self.runtime()
         if known and start_time(known.pid) == known.started:
             return known.pid
@@ -97,7 +97,7 @@ class LabMachine:
         return None
 
     def running(self) -> bool:
-        """Supervised and with a PID 1: a machine of which half is dead does not count."""
+        """Return whether both the supervisor and the machine's init process are running."""
         return self.supervisor() is not None and self.leader() is not None
 
     def address(self) -> str:
@@ -133,8 +133,11 @@ class LabMachine:
         return binds
 
     def attach_new_disk(self, layout: Layout) -> None:
-        """Mark a data disk as this member's, once (see etcd.service). kubeadm wants it empty.
-        Called before the machine is saved: one that is known has its disk, whatever was killed."""
+        """Create an etcd data disk and mark it as initialized (see etcd.service).
+
+        kubeadm needs an empty disk, so only the `pawl` layout gets the marker. Call this before
+        saving the machine's spec, so that a saved machine always has its disk.
+        """
         disk = self.dir.disks / "etcd"
         disk.mkdir(parents=True, exist_ok=True, mode=0o700)
         if layout == "pawl":
@@ -170,7 +173,7 @@ class LabMachine:
         environment = {"PATH": os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")}
         if spec.has_kubelet:
             environment["SYSTEMD_NSPAWN_API_VFS_WRITABLE"] = "yes"
-        # "slave": what the host unmounts later goes away here too, so no lab pins another's.
+        # "slave" propagates the host's unmounts, so that one lab never keeps another's mounts busy.
         argv = ["unshare", "--mount", "--propagation", "slave", "sh", str(script)]
         argv += [str(image), str(self.dir.path), *map(str, procs), "--", *nspawn]
         with self.dir.console.open("ab") as console:
@@ -185,7 +188,7 @@ class LabMachine:
             )
         started = start_time(supervisor.pid)
         if started is None:
-            raise BootFailed(f"{self.name} ended at once: {self.last_words()}")
+            raise BootFailed(f"{self.name} exited immediately: {self.last_words()}")
         known = Runtime(pid=supervisor.pid, started=started, image=image.name)
         write(self.dir.runtime_file, msgspec.json.encode(known))
 
@@ -193,11 +196,12 @@ class LabMachine:
         try:
             lines = self.dir.console.read_text(errors="replace").strip().splitlines()
         except OSError:
-            return "it wrote nothing"
-        return " / ".join(lines[-3:]) or "it wrote nothing"
+            return "no console output"
+        return " / ".join(lines[-3:]) or "no console output"
 
     def wait_ssh(self) -> None:
-        """Return when the machine's SSH server greets. Raises `BootFailed`."""
+        """Wait for the machine's SSH banner. Raises `BootFailed` on timeout or if the machine
+        exits."""
         address, deadline = self.address(), time.monotonic() + SSH_ANSWERS
         while time.monotonic() < deadline:
             if self.supervisor() is None:
@@ -216,7 +220,7 @@ class LabMachine:
         )
 
     def shutdown(self) -> None:
-        """Ask its systemd to power off, as the power button would; then pull the plug."""
+        """Request a clean shutdown from systemd, then kill the machine after at most 60 seconds."""
         leader = self.leader()
         if leader is not None:
             # SIGRTMIN+4 starts poweroff.target (systemd(1), "Signals").
@@ -227,7 +231,7 @@ class LabMachine:
         self.kill()
 
     def kill(self) -> None:
-        """Pull the plug: SIGKILL of everything in the machine's control group."""
+        """Simulate a power loss by sending SIGKILL to every process in the machine's cgroup."""
         cgroups.kill(self.lab.name, self.name)
         cgroups.remove(self.lab.name, self.name)
         self.dir.runtime_file.unlink(missing_ok=True)

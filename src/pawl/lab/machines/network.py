@@ -1,8 +1,8 @@
-"""Bridges, namespaces and cables: a machine's network interface, which outlives the machine.
+"""Manage the bridges, network namespaces and veth pairs of lab machines.
 
-The namespace `pawl.LAB.MACHINE` holds the address and all static pod routes, and stays when the
-machine is thrown away and made anew: that is what "same network interface" means in the lab. The
-dots cannot stand in names of labs or machines, so no lab's namespaces look like another's.
+The namespace `pawl.LAB.MACHINE` holds the machine's address and static pod routes, and persists
+when the machine is recreated. Lab and machine names cannot contain dots, so namespace names are
+unambiguous.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def netns(lab: str, machine: str) -> str:
 
 
 def netns_of(lab: str) -> list[str]:
-    """Namespaces that belong to the lab, also those of machines that are forgotten."""
+    """Return the lab's network namespaces, including those of deleted machines."""
     if not NETNS.is_dir():
         return []
     return sorted(p.name for p in NETNS.iterdir() if p.name.startswith(f"pawl.{lab}."))
@@ -45,7 +45,7 @@ def used_indexes() -> dict[int, str]:
 
 
 def ensure_bridge(lab: str, network: Network) -> None:
-    """Make the lab's bridge with the host's address on it, or bring it back to that."""
+    """Create or repair the lab's bridge and assign the gateway address to it."""
     bridge = network.bridge
     if bridge not in {link["ifname"] for link in _links()}:
         run(["ip", "link", "add", bridge, "type", "bridge"])
@@ -60,9 +60,9 @@ def remove_bridges(lab: str) -> None:
 
 
 def ensure_interface(lab: str, network: Network, machine: MachineSpec) -> Path:
-    """Make the machine's namespace with its address and routes; return its path.
+    """Create the machine's network namespace with its address and routes, and return its path.
 
-    Idempotent: an interrupted attempt lacks the mark that is set last, and is made again.
+    A marker is set last, so a namespace left by an interrupted attempt is detected and recreated.
     """
     name = netns(lab, machine.name)
     path = NETNS / name
@@ -70,11 +70,11 @@ def ensure_interface(lab: str, network: Network, machine: MachineSpec) -> Path:
     if path.exists() and _complete(name, str(address)):
         return path
     remove_interface(lab, machine.name)
-    cable = network.interface(machine.role, machine.slot)
-    run(["ip", "link", "del", cable], check=False)
+    veth = network.interface(machine.role, machine.slot)
+    run(["ip", "link", "del", veth], check=False)
     run(["ip", "netns", "add", name])
-    run(["ip", "link", "add", cable, "type", "veth", "peer", "name", "eth0", "netns", name])
-    run(["ip", "link", "set", cable, "master", network.bridge, "up"])
+    run(["ip", "link", "add", veth, "type", "veth", "peer", "name", "eth0", "netns", name])
+    run(["ip", "link", "set", veth, "master", network.bridge, "up"])
     # Settings of the namespace, not of the host: forwarding for pods, and addresses at once.
     run(
         [
@@ -102,7 +102,7 @@ def _complete(name: str, address: str) -> bool:
 
 
 def remove_interface(lab: str, machine: str) -> None:
-    """Remove the namespace; the kernel removes the cable with it."""
+    """Delete the machine's network namespace, which also deletes its veth pair."""
     name = netns(lab, machine)
     if (NETNS / name).exists():
         run(["ip", "netns", "del", name])

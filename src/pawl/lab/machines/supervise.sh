@@ -1,8 +1,7 @@
 #!/bin/sh
-# The supervisor of one lab machine: its "hypervisor". It runs in a session, mount namespace and
-# control group of its own, and starts the machine again when it asked for a reboot (nspawn ends
-# with 133 then). All mounts live in this mount namespace alone, so they are gone with the machine,
-# however it died.
+# Supervises one lab machine. Runs in its own session, mount namespace and cgroup, and restarts the
+# machine when it reboots (nspawn exits with status 133). All mounts are private to this mount
+# namespace, so they are removed whenever the machine exits.
 #
 # usage: supervise.sh IMAGE MACHINE_DIR CGROUP.PROCS... -- COMMAND...
 set -eu
@@ -15,8 +14,8 @@ done
 shift
 
 mkdir -p "$dir/base" "$dir/mount" "$dir/upper" "$dir/work"
-# The kernel refuses IMAGE:/ as layers of one file system when IMAGE lies below /; an overlay of
-# "/" alone is another file system, and needs a second (empty) layer.
+# The kernel rejects IMAGE:/ as overlay layers if IMAGE is under / on the same file system. An
+# overlay of "/" is a separate file system, but it needs a second (empty) layer.
 mount -t tmpfs -o mode=0700,size=64k tmpfs "$dir/base"
 mkdir "$dir/base/empty" "$dir/base/root"
 mount -t overlay -o "lowerdir=$dir/base/empty:/" overlay "$dir/base/root"

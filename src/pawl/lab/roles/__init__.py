@@ -1,4 +1,4 @@
-"""What each role adds to a machine, one module a role."""
+"""First-boot configuration of lab machines, with one module per role."""
 
 from __future__ import annotations
 

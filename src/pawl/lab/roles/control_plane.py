@@ -112,10 +112,10 @@ def _api_server(seed: Seed, files: Files) -> None:
         "--audit-log-maxsize=32",
         "--audit-log-maxbackup=2",
         "--profiling=false",
-        # Requests are still served for 5 s after SIGTERM, then watches are ended and kept
-        # connections get a GOAWAY. Without `WATCHES` a stop waits 60 s for the watches. Not
-        # --shutdown-send-retry-after: its 429 makes a client on a kept connection wait for 5 s,
-        # where a GOAWAY has it ask again at once, through a balancer that knows better already.
+        # After SIGTERM, the API server serves requests for 5 s, then closes watches and sends
+        # GOAWAY on persistent connections. Without `WATCHES`, it waits 60 s for watches.
+        # --shutdown-send-retry-after is not set, because its 429 makes a client wait 5 s, whereas
+        # after a GOAWAY the client retries at once through the load balancer.
         "--shutdown-delay-duration=5s",
     ]
     if seed.minor >= WATCH_TERMINATION_SINCE:
@@ -139,7 +139,7 @@ def _encryption(seed: Seed) -> str:
 
 
 def _controller(seed: Seed, files: Files, component: str, *flags: str) -> None:
-    """Write what a controller-manager or scheduler needs; `flags` are those of this one alone."""
+    """Add the files for the controller-manager or scheduler, with its specific `flags`."""
     user, own = f"system:{component}", f"/etc/kubernetes/{component}.kubeconfig"
     name, address = seed.machine.name, seed.address()
     files.kubeconfig(seed, own, component, user, server=f"https://{address}:6443")

@@ -1,9 +1,9 @@
-"""HAProxy before the API servers, and before the NodePorts of the workers.
+"""HAProxy configuration for the lab's API servers and worker NodePorts.
 
-API servers are balanced as TCP with `/readyz` asked over verified TLS every 500 ms. The workers'
-NodePorts are balanced as HTTP by the health that kube-proxy itself reports (KEP-3836: it says 503
-once its node is being removed), with one line for each possible worker, as a cloud's target group
-follows its machines.
+API servers are balanced in TCP mode, with a `/readyz` check over verified TLS every 500 ms.
+NodePorts are balanced in HTTP mode using kube-proxy's health check, which returns 503 while its
+node is being removed (KEP-3836). Every possible worker address has a server line, so new workers
+need no reconfiguration.
 """
 
 from __future__ import annotations
@@ -59,7 +59,8 @@ fastinter 250ms downinter 500ms rise 1 fall \
 """
 
 FALL, ALONE = 2, 20
-"""Late checks that take an API server out: the only one stays, since nobody else could answer."""
+"""Failed health checks before an API server is marked down. The limit is higher for a single API
+server, because no other could take over."""
 
 
 def server_line(name: str, address: str) -> str:

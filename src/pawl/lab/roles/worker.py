@@ -43,7 +43,7 @@ HERE: dict[str, Any] = {
         "imagefs.available": "1%",
     },
 }
-"""What a kubelet must be told on a machine of the lab, which shares this host's resources."""
+"""Kubelet settings required on lab machines, which share the host's resources."""
 
 
 def containerd(pause: str) -> str:
@@ -97,7 +97,7 @@ def render(seed: Seed, files: Files) -> None:
             f"--hostname-override={name}",
             f"--cluster-cidr={seed.lab.network.pods}",
             "--proxy-mode=iptables",
-            # The table of connections belongs to the host's kernel: leave its size alone.
+            # The conntrack table belongs to the host's kernel, so do not resize it.
             "--conntrack-max-per-core=0",
             "--healthz-bind-address=0.0.0.0:10256",
             f"--metrics-bind-address={address}:10249",

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Makes the namespaces of a pod and keeps each as a file, DIRECTORY/KINDns/NAME. CRI-O comes with a C program that does.
+# Replaces CRI-O's pinns binary: creates a pod's namespaces and pins each at DIRECTORY/KINDns/NAME.
 #
 # usage: pinns.sh -d DIRECTORY -f NAME [-s SYSCTL=VALUE]... --ipc|--net|--uts[=host]...
 set -eu

@@ -1,6 +1,6 @@
 #!/bin/sh
-# runc for CRI-O, which asks for more than every host lets its machines have: pods that are killed later than others when
-# memory is short, limits of huge pages, each capability that the kernel knows. containerd can do without, CRI-O not.
+# Wraps runc for CRI-O and removes settings that some hosts deny to lab machines: negative OOM score
+# adjustments, huge page limits and unavailable capabilities. containerd does not need this.
 may=$(setpriv --dump | sed -n 's/^Capability bounding set: //p')
 edits='s/"oomScoreAdj": *-[0-9]*/"oomScoreAdj":0/; s/"hugepageLimits": *\[[^]]*]/"hugepageLimits":[]/'
 previous=''

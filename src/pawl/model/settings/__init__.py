@@ -1,1 +1,1 @@
-"""pawl.yaml and fleet.yaml as types: a section a module."""
+"""Types for pawl.yaml and fleet.yaml, with one module per configuration section."""

@@ -9,50 +9,55 @@ class SshConfig(Section, frozen=True, kw_only=True):
     """How pawl logs in to the hosts. Host keys are always verified against `known_hosts`."""
 
     user: str = "root"
-    """Who logs in; anybody but root needs `sudo` without a password."""
+    """SSH user name. Any user other than root needs passwordless `sudo`."""
     port: Port = 22
-    """Of sshd, on all hosts."""
+    """SSH port, the same on all hosts."""
     key: SecretFile = ""
-    """Private key, without a passphrase. May be left out with `agent` or `config`. A host that
-    refuses id_ed25519 is offered id_ecdsa and id_rsa beside it."""
+    """Path to an SSH private key without a passphrase. Optional if `agent` or `config` is set. If a
+    host rejects id_ed25519, pawl also tries id_ecdsa and id_rsa from the same directory."""
     known_hosts: AccessFile
-    """The hosts' keys; read anew for each connection."""
+    """Path to the known_hosts file with the hosts' public keys. It is reread for each
+    connection."""
     jump: str = ""
-    """A host through which all others are reached: `user@host:port`, user and port as above where
-    they are left out. Its key must stand in `known_hosts` too."""
+    """Jump host (bastion) for all SSH connections, as `user@host:port`. The user and port default
+    to `ssh.user` and `ssh.port`. The jump host's key must also be in `known_hosts`."""
     forward: bool = False
-    """Reach etcd and API servers through their hosts' SSH too, where a firewall keeps other ports
-    closed. sshd must allow it (AllowTcpForwarding), and the prober writes nothing to etcd then."""
+    """Tunnel connections to etcd and the API servers through SSH, for networks where a firewall
+    blocks their ports. Requires AllowTcpForwarding in sshd. The prober does not write to etcd in
+    this mode."""
     agent: bool = False
-    """Ask the SSH agent ($SSH_AUTH_SOCK) for keys. It must be there when a run is gone on with."""
+    """Use keys from the SSH agent ($SSH_AUTH_SOCK). The agent must also be available when you
+    resume a run."""
     config: AccessFile = ""
-    """OpenSSH client configuration, such as `~/.ssh/config`: what it says of the hosts' addresses
-    (HostName, IdentityFile, ProxyJump …) counts where this section says nothing. Its jump hosts are
-    verified against `~/.ssh/known_hosts`."""
+    """Path to an OpenSSH client configuration, such as `~/.ssh/config`. Its options for the hosts'
+    addresses (HostName, IdentityFile, ProxyJump and so on) apply unless this section overrides
+    them. Jump hosts from that file are verified against `~/.ssh/known_hosts`."""
 
 
 class EtcdConfig(Section, frozen=True, kw_only=True):
-    """Client access to etcd. One endpoint for each member, https only."""
+    """Client access to etcd. pawl connects to each member directly, over HTTPS only."""
 
     ca: AccessFile
-    """CA of the members' certificates."""
+    """Path to the CA certificate that signed the etcd members' certificates."""
     cert: AccessFile
-    """Client certificate that etcd's CA has signed."""
+    """Path to a client certificate signed by the etcd CA."""
     key: SecretFile
-    """Its private key."""
+    """Path to the private key of the etcd client certificate."""
     client_port: Port = 2379
-    """Where each member serves its clients."""
+    """Client port of each etcd member."""
     data_dir: str = "/var/lib/etcd"
-    """Data directory on the hosts. Used only for a member whose own settings cannot be read."""
+    """etcd data directory on the hosts. Used only if pawl cannot read a member's own
+    configuration."""
 
 
 class ApiConfig(Section, frozen=True, kw_only=True):
-    """`endpoint` is what users connect to (the load balancer); members are read by own address."""
+    """Access to the Kubernetes API, both through the load balancer and to each API server
+    directly."""
 
     endpoint: str
-    """Where users connect, https."""
+    """HTTPS URL that clients use to reach the Kubernetes API, usually the load balancer."""
     kubeconfig: SecretFile
-    """An administrator's: pawl reads and changes with it. Where it names no CA, those that this
-    machine trusts count; `insecure-skip-tls-verify` is refused."""
+    """Path to an administrator kubeconfig, which pawl uses to read and change the cluster. If it
+    specifies no CA, the system trust store is used. `insecure-skip-tls-verify` is rejected."""
     port: Port = 6443
-    """Of each API server at its own address."""
+    """Port on which each API server listens at its own address."""

@@ -1,4 +1,4 @@
-"""The section `add_ons` of pawl.yaml: the CNI and other add-ons that an upgrade takes along."""
+"""The `add_ons` section of pawl.yaml: the CNI and other add-ons upgraded with the cluster."""
 
 from __future__ import annotations
 
@@ -7,33 +7,35 @@ from typing import Literal
 from pawl.model.settings.section import Seconds, Section
 
 VERSION = "{version}"
-"""Stands for a release in the words of a command."""
+"""Placeholder for the add-on version in an install command."""
 
 
 def with_version(install: tuple[str, ...], version: str) -> tuple[str, ...]:
-    """Return the words of the command that installs this release."""
+    """Return the install command with `version` substituted for the placeholder."""
     return tuple(word.replace(VERSION, version) for word in install)
 
 
 class AddOnConfig(Section, frozen=True, kw_only=True):
-    """An add-on that plans upgrade by a command of yours, such as the CNI; docs/add-ons.md."""
+    """An add-on, such as the CNI, that pawl upgrades by running your command. See
+    docs/add-ons.md."""
 
     workload: str
-    """Its DaemonSet, Deployment or StatefulSet: `kube-system/DaemonSet/cilium`. The tag of its
-    first container's image tells which release runs."""
+    """The add-on's DaemonSet, Deployment or StatefulSet, such as `kube-system/DaemonSet/cilium`.
+    pawl reads the running version from the image tag of the first container."""
     version: str
-    """The release that it is to run: `1.18.3`. One that runs this or a newer one is left alone."""
+    """Target version of the add-on, such as `1.18.3`. The add-on is skipped if it already runs this
+    version or a newer one."""
     install: tuple[str, ...]
-    """The command that installs a release, with `{version}` for it. With the old release it is the
-    way back. It runs on this machine, in the directory of pawl.yaml and without a shell, and must
-    do no harm twice."""
+    """Command that installs the add-on, with `{version}` as a placeholder. To roll back, pawl runs
+    it with the previous version. The command runs locally in the directory of pawl.yaml, without a
+    shell, and must be idempotent."""
     dry_run: tuple[str, ...]
-    """What is added to that command so that it changes nothing: `[--dry-run=server]`. So the new
-    and the old release are tried before the new one is installed."""
+    """Arguments that turn the install command into a dry run, such as `[--dry-run=server]`. pawl
+    dry-runs both the new and the previous version before it installs the new one."""
     when: Literal["before", "after"] = "before"
-    """`before` etcd and the control plane change, or `after` the last node."""
+    """When to upgrade the add-on: `before` etcd and the control plane, or `after` the last node."""
     timeout: Seconds = 600.0
-    """After which the command is ended."""
+    """Timeout in seconds for the install command."""
 
     @property
     def release(self) -> str:

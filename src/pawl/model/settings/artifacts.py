@@ -12,10 +12,10 @@ PackageFormat = Literal["deb", "rpm"]
 
 
 class ArtifactsConfig(Section, frozen=True, kw_only=True):
-    """Where binaries come from, in order; the first source that has them wins."""
+    """Sources of Kubernetes and etcd binaries. pawl uses the first source that has a release."""
 
     local: LocalPath = ""
-    """Directory of the source `local`."""
+    """Directory with binaries for the `local` source."""
     sources: tuple[Literal["local", "cache", "download", "conda-forge", "build"], ...] = (
         "local",
         "cache",
@@ -24,19 +24,21 @@ class ArtifactsConfig(Section, frozen=True, kw_only=True):
     """The sources to try, in order. `conda-forge` (needs micromamba) and `build` (compiles Go
     modules) are for test clusters: their binaries are not the official, signed releases."""
     go_cache: str = ""
-    """For builds: empty (private), `default`, or a directory."""
+    """Go cache for the `build` source: empty for a private cache, `default`, or a directory."""
     packages: str = "https://pkgs.k8s.io/core:/stable:/v{minor}/{format}"
-    """With `layout.kind: kubeadm`: the repository of the kubelet's packages, or a directory with
-    such files. `{minor}` becomes 1.37, `{format}` what `package_format` says."""
+    """Repository URL or local directory of the kubelet packages, for `layout.kind: kubeadm`.
+    `{minor}` expands to the minor version, such as 1.37, and `{format}` to `package_format`."""
     package_format: PackageFormat = "deb"
-    """Which packages the hosts install: `deb` by dpkg, or `rpm`."""
+    """Package format of the hosts: `deb` (installed with dpkg) or `rpm`."""
     packages_key: LocalFile = ""
-    """Public keys of who signs that repository; gpgv checks it. Without them https is trusted."""
+    """Path to the public signing keys of the package repository, used to verify it with gpgv. If
+    unset, pawl relies on HTTPS alone."""
     max_cache_gb: Annotated[float, Meta(gt=0)] = 6.0
-    """Bound of pawl's own cache."""
+    """Maximum size of pawl's artifact cache in GB."""
 
 
 LAB_ARTIFACTS = ArtifactsConfig(
     sources=("local", "cache", "download", "conda-forge", "build"), max_cache_gb=12.0
 )
-"""The settings for a lab, which falls back to unofficial builds and uses many releases."""
+"""Artifact settings for lab clusters, which fall back to unofficial builds and use many
+releases."""

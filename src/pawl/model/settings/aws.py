@@ -8,26 +8,26 @@ from pawl.model.settings.section import Section
 
 
 class AwsGroupConfig(Section, frozen=True, kw_only=True):
-    """An Auto Scaling group whose machines pawl replaces: the group grows by one, and one of the
-    old machines goes once it is empty."""
+    """An Auto Scaling group whose instances pawl replaces. pawl adds one instance to the group,
+    then terminates an old instance once it is drained."""
 
     name: str
-    """The group's name."""
+    """Name of the Auto Scaling group."""
     role: Literal["control-plane", "worker"]
-    """What runs on its machines."""
+    """Role of the group's instances."""
     pool: str = "default"
-    """As in `hosts`."""
+    """Node pool of the group's instances, like `pool` in `hosts`."""
 
 
 class AwsConfig(Section, frozen=True, kw_only=True):
-    """Where pawl finds a cluster's parts on AWS. Credentials never stand here: they come from where
-    every AWS tool finds them (AWS_PROFILE, a role, the instance); docs/aws.md."""
+    """AWS resources of the cluster. Credentials are not configured here: pawl uses the standard AWS
+    credential chain (AWS_PROFILE, an assumed role, the instance profile). See docs/aws.md."""
 
     region: str = ""
-    """Such as eu-central-1; left out, the one that every AWS tool takes."""
+    """AWS region, such as eu-central-1. Defaults to the region in your AWS configuration."""
     groups: tuple[AwsGroupConfig, ...] = ()
-    """With `machines.provider: aws`."""
+    """The cluster's Auto Scaling groups, for `machines.provider: aws`."""
     host_keys: Literal["console", "certificate"] = "console"
-    """How the SSH host key of a new machine is known. `console`: cloud-init prints it there, and
-    pawl writes it to `ssh.known_hosts`. `certificate`: an authority that stands there has signed
-    it."""
+    """How pawl verifies the SSH host key of a new instance. `console`: pawl reads the key that
+    cloud-init prints to the instance console and adds it to `ssh.known_hosts`. `certificate`: the
+    key is signed by a certificate authority listed in `ssh.known_hosts`."""

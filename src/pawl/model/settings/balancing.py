@@ -1,7 +1,7 @@
-"""How long an API server takes to leave a load balancer and to come back, by the kind of balancer.
+"""Default drain and re-registration times of API servers for each kind of load balancer.
 
-Plans predict with these seconds, and runs wait by them. Each may be set in pawl.yaml, under
-`load_balancer`, where a cluster knows better.
+Plans use these times for duration estimates, and runs use them as wait times. You can override them
+under `load_balancer` in pawl.yaml.
 """
 
 from __future__ import annotations
@@ -14,11 +14,15 @@ Kind = Literal["haproxy", "health", "local", "address", "aws-nlb", "aws-elb"]
 
 
 class Times(msgspec.Struct, frozen=True, kw_only=True):
-    """Seconds. An API server that was drained goes on serving for `leaves`, and until no new
-    connection has come for `silent`; after `gives_up` it is stopped although connections come.
+    """Load balancer timing for draining and restoring an API server. Times are in seconds.
 
-    `returns`: from its readiness until the balancer sends it connections again, as it is predicted.
-    It is in use once the balancer says so `looks` times in a row, `apart` from each other.
+    Attributes:
+        leaves: Minimum time that a drained API server keeps serving.
+        silent: Time without new connections that is required before the server is stopped.
+        gives_up: Time after which the server is stopped even if connections still arrive.
+        returns: Estimated time from readiness until the server receives connections again.
+        looks: Consecutive polls in which the load balancer must report the server in service.
+        apart: Interval between those polls.
     """
 
     leaves: float = 0.0
@@ -30,20 +34,20 @@ class Times(msgspec.Struct, frozen=True, kw_only=True):
 
 
 TIMES: dict[Kind, Times] = {
-    # Measured: a server that is drained answers within 52 ms, and 1 s between drain and stop lost
-    # none of 2,250 requests. The balancer's own check sees a server within a second.
+    # Measured: a drained server responds within 52 ms, and with 1 s between drain and stop none of
+    # 2,250 requests failed. HAProxy's health check detects a server within a second.
     "haproxy": Times(leaves=1.0, silent=0.2, gives_up=10.0),
-    # Once the address has moved no new connection comes.
+    # No new connections arrive after the virtual IP has moved.
     "address": Times(leaves=1.0, silent=0.2, gives_up=10.0),
-    # They are not driven: an API server leaves by its own shutdown delay. `detection_time` is its
-    # return.
+    # pawl does not control these load balancers. An API server leaves them during its own shutdown
+    # delay and rejoins after `detection_time`.
     "health": Times(),
     "local": Times(),
-    # New connections come for 120 to 300 s after a target was deregistered, and registering takes
+    # New connections arrive for 120 to 300 s after a target is deregistered, and registration takes
     # as long (aws/containers-roadmap#470, kubernetes-sigs/aws-load-balancer-controller#1834,
-    # #2366); two checks of 10 s follow it.
+    # #2366). Two health checks of 10 s each follow the registration.
     "aws-nlb": Times(leaves=180.0, silent=30.0, gives_up=300.0, returns=240.0, looks=3, apart=5.0),
-    # It sends none once an instance is deregistered, and checks every 5 to 30 s (Elastic Load
-    # Balancing, guide for classic load balancers).
+    # A Classic Load Balancer sends no new connections to a deregistered instance, and runs health
+    # checks every 5 to 30 s (Elastic Load Balancing, guide for Classic Load Balancers).
     "aws-elb": Times(leaves=30.0, silent=30.0, gives_up=300.0, returns=30.0, looks=3, apart=5.0),
 }

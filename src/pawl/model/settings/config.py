@@ -1,8 +1,8 @@
-"""pawl.yaml as types: what the cluster is made of, and how pawl reaches it.
+"""Types for pawl.yaml, which describes a cluster and how pawl connects to it.
 
 The JSON Schema (`pawl config schema`) and the reference in docs/ are generated from these structs,
-so the docstring of each is the documentation of its section. Paths are relative to the file.
-Secrets never stand here: only the paths of the files that hold them.
+so their docstrings are user documentation. Paths are relative to pawl.yaml. The file never contains
+secrets, only the paths of files that do.
 """
 
 from __future__ import annotations
@@ -27,48 +27,53 @@ from pawl.model.settings.section import LocalFile, LocalPath, Section
 from pawl.model.settings.watch import WatchConfig
 
 CLUSTER_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}")
-"""It is part of file names on hosts and on this machine."""
+"""Valid cluster names. The name is used in file names, both locally and on the hosts."""
 
 
 def named(cluster: str) -> str:
-    """Return a name that can be part of a file's name: what a kubeconfig says may be an ARN."""
+    """Convert a cluster name from a kubeconfig, which may be an ARN, to a valid pawl cluster
+    name."""
     if CLUSTER_NAME.fullmatch(cluster):
         return cluster
     return re.sub(r"[^A-Za-z0-9]+", "-", cluster).strip("-")[:63] or "cluster"
 
 
 class FindingsConfig(Section, frozen=True, kw_only=True):
-    """What `pawl plan` looks at before it plans, beside the live state. Each is on; one that is
-    switched off is named in every plan. `waivers`, `corrections` and `addons` are files
-    (docs/findings.md, docs/knowledge.md, docs/inventory.md); a file of waivers that is not there
-    holds none."""
+    """Checks that `pawl plan` runs in addition to inspecting the live cluster state. All are
+    enabled by default, and every plan lists the disabled ones. `waivers`, `corrections` and
+    `addons` are file paths (see docs/findings.md, docs/knowledge.md and docs/inventory.md). A
+    missing waivers file is treated as empty."""
 
     scan: bool = True
-    """The API's objects, their managers, Helm releases, metrics and audit logs (`pawl scan`)."""
+    """Scan API objects, their field managers, Helm releases, metrics and audit logs, like `pawl
+    scan`."""
     hosts: bool = True
-    """Flags and configuration in use on the hosts."""
+    """Check the flags and configuration files in use on the hosts."""
     binaries: bool = True
-    """The target's binaries that lie on this machine, asked about what is in use."""
+    """Validate the configuration in use against the target version's binaries, if they are
+    available locally."""
     changelog: bool = True
-    """Urgent release notes on the way."""
+    """Report urgent release notes between the current and the target version."""
     inventory: bool = True
-    """Add-ons and charts, and whether they go along with each hop (`pawl inventory`)."""
+    """Check that add-ons and charts are compatible with each minor version in the upgrade, like
+    `pawl inventory`."""
     addons: tuple[LocalFile, ...] = ()
-    """Your own rows for the add-on tables, for `pawl inventory` and `pawl watch` too."""
+    """Files with your own add-on compatibility entries. `pawl inventory` and `pawl watch` also use
+    them."""
     waivers: LocalPath = ".pawl-waivers.yaml"
-    """What somebody accepts, with owner and last day."""
+    """File that lists accepted findings, each with an owner and an expiry date."""
     corrections: LocalFile = ""
-    """Your corrections to the shipped tables."""
+    """File with your corrections to pawl's built-in release data."""
 
 
 class Config(Section, frozen=True, kw_only=True):
-    """The whole of pawl.yaml."""
+    """The top level of pawl.yaml."""
 
     cluster: str
-    """Its name: letters, digits, `.`, `_` and `-`. A plan is for this cluster alone, and hosts that
-    clusters share tell them apart by it."""
+    """Cluster name, made of letters, digits, `.`, `_` and `-`. A plan is valid only for the cluster
+    it names, and hosts shared by several clusters use the name to distinguish them."""
     hosts: tuple[HostConfig, ...]
-    """Every machine that pawl knows."""
+    """All hosts of the cluster."""
     ssh: SshConfig
     etcd: EtcdConfig
     api: ApiConfig
@@ -88,12 +93,13 @@ class Config(Section, frozen=True, kw_only=True):
     metrics: MetricsConfig | None = None
     gitops: GitopsConfig = field(default_factory=GitopsConfig)
     state: str = ".pawl/{cluster}"
-    """Directory of the journal and evidence (0700); `{cluster}` is the cluster's name, so that
-    several clusters may stand in one folder."""
+    """Directory for the journal and evidence files (mode 0700). `{cluster}` expands to the cluster
+    name, so that several clusters can share a parent directory."""
     store: str = ""
-    """PostgreSQL in which the journals of many clusters lie, so that several machines may work on
-    them: `postgresql://pawl@db.example/pawl`. It must prove itself by TLS (`sslmode=verify-full`)
-    unless this says otherwise. By default the journal is a file in `state`."""
+    """URL of a PostgreSQL database that stores the journals of many clusters, so that several
+    runners can share them: `postgresql://pawl@db.example/pawl`. The server's TLS certificate is
+    verified (`sslmode=verify-full`) unless the URL specifies another mode. By default the journal
+    is a file in `state`."""
 
     def with_role(self, role: Role) -> tuple[HostConfig, ...]:
         return tuple(h for h in self.hosts if role in h.roles)

@@ -1,4 +1,4 @@
-"""fleet.yaml as types: many clusters, and the page on which people see them."""
+"""Types for fleet.yaml, which configures upgrades of many clusters and their shared web UI."""
 
 from __future__ import annotations
 
@@ -15,82 +15,89 @@ from pawl.model.settings.section import Section
 
 
 class Wave(Section, frozen=True, kw_only=True):
-    """Clusters that are upgraded together. It opens when the one before has landed, has soaked, and
-    its reports, gates and prober say nothing against it."""
+    """A group of clusters that are upgraded together. A wave starts after the previous wave has
+    completed and soaked with no problems in its reports, health checks or probe results."""
 
     name: str
-    """Such as dev, staging, prod."""
+    """Name of the wave, such as dev, staging or prod."""
     clusters: tuple[str, ...]
-    """Names of clusters, or patterns of them: `prod-*`. The first wave that names one has it."""
+    """Cluster names or glob patterns, such as `prod-*`. A cluster belongs to the first wave that
+    matches it."""
     cap: Annotated[int, Meta(ge=1)] = 1
-    """Clusters at work at once."""
+    """Maximum number of clusters that are upgraded concurrently."""
     first: Annotated[int, Meta(ge=0)] = 0
-    """Clusters that go before the others, at most: those that together show the most."""
+    """Maximum number of canary clusters to upgrade before the rest of the wave. pawl picks the
+    clusters that together give the widest coverage."""
     soak: Annotated[float, Meta(ge=0)] = 0.0
-    """Seconds for which it is watched before the next wave opens."""
+    """Seconds to monitor this wave before the next wave starts."""
     failures: Annotated[int, Meta(ge=0)] = 0
-    """Failed clusters that it bears."""
+    """Number of failed clusters that the wave tolerates."""
     after: str = ""
-    """The wave that comes before; by default the one above."""
+    """Name of the wave that must complete first. Defaults to the previous wave in the list."""
     approve: tuple[str, ...] = ()
-    """Groups of those in `page.approve` that may approve its plans; none: all of them."""
+    """Groups from `page.approve` that may approve this wave's plans. If empty, all of those groups
+    may."""
 
     def has(self, cluster: str) -> bool:
-        """Return whether one of its names or patterns is this cluster's."""
+        """Return whether the cluster matches one of the wave's names or patterns."""
         return any(fnmatchcase(cluster, pattern) for pattern in self.clusters)
 
 
 class Skip(Section, frozen=True, kw_only=True):
-    """A cluster that the waves pass over: nothing begins there, and nobody waits for it."""
+    """A cluster that is excluded from the waves. No run starts on it, and no wave waits for it."""
 
     cluster: str
-    """Its name."""
+    """Name of the cluster to skip."""
     reason: str
-    """Why; `pawl fleet status` and the page tell it."""
+    """Reason for skipping the cluster, shown by `pawl fleet status` and in the web UI."""
 
 
 class FleetPolicy(PolicyConfig, frozen=True, kw_only=True):
-    """The policy of a cluster under the windows of its fleet, which pawl.yaml does not know."""
+    """A cluster's policy from pawl.yaml, combined with the maintenance windows of its fleet."""
 
     outer: tuple[Window, ...] = ()
 
     @property
     def schedule(self) -> Schedule:
-        """Return the windows of both, and all freezes."""
+        """Return the cluster's and the fleet's maintenance windows, with all change freezes."""
         return Schedule(windows=self.window, outer=self.outer, freezes=self.freeze)
 
 
 class Fleet(Section, frozen=True, kw_only=True):
-    """The whole of fleet.yaml."""
+    """The top level of fleet.yaml."""
 
     clusters: tuple[str, ...]
-    """Files of clusters, or patterns of them: `clusters/*/pawl.yaml`. Relative to this file."""
+    """Paths or glob patterns of the cluster configuration files, relative to fleet.yaml, such as
+    `clusters/*/pawl.yaml`."""
     waves: tuple[Wave, ...] = ()
-    """In order."""
+    """The waves, in upgrade order."""
     window: tuple[Window, ...] = ()
-    """Windows for all clusters, written as `policy.window`; where a cluster has its own, it is
-    changed when both are open."""
+    """Maintenance windows for all clusters, in the format of `policy.window`. A cluster with its
+    own windows is changed only while both a fleet window and a cluster window are open."""
     freeze: tuple[Freeze, ...] = ()
-    """Freezes for all clusters, written as `policy.freeze`."""
+    """Change freezes for all clusters, in the format of `policy.freeze`."""
     skip: tuple[Skip, ...] = ()
-    """Clusters that nobody will upgrade for now. One is taken up again when its line goes; a run
-    that has begun there goes on."""
+    """Clusters to exclude from upgrades for now. Remove an entry to include the cluster again. A
+    run that has already started on a skipped cluster continues."""
     page: PageConfig = field(default_factory=PageConfig)
 
     def wave_of(self, cluster: str) -> Wave | None:
-        """Return the first wave that names this cluster."""
+        """Return the first wave that matches the cluster, or None."""
         return next((w for w in self.waves if w.has(cluster)), None)
 
     def skips(self, cluster: str) -> str:
-        """Return why the waves pass over this cluster; "" for one that they do not."""
+        """Return the reason why the cluster is skipped, or "" if it is not."""
         reasons = (s.reason for s in self.skip if s.cluster == cluster)
         return next((f"fleet.yaml skips it: {reason}" for reason in reasons), "")
 
     def over(self, policy: PolicyConfig) -> PolicyConfig:
-        """Return the policy of a cluster whose run this fleet has begun. What begins by itself has
-        its plan approved, for some are only made to look at them."""
+        """Return a cluster's policy with the fleet's windows and freezes applied.
+
+        If the fleet has waves, plan approval is always required: waves start runs automatically,
+        and some plans are created only for review.
+        """
         zone = self.window[0].zone if self.window else ""
         freezes = (*policy.freeze, *(replace(f, zone=f.zone or zone) for f in self.freeze))
-        asked = dict.fromkeys((*(["plan"] if self.waves else []), *policy.approvals))
-        own = asdict(policy) | {"freeze": freezes, "approvals": tuple(asked)}
-        return FleetPolicy(**own, outer=self.window)
+        approvals = dict.fromkeys((*(["plan"] if self.waves else []), *policy.approvals))
+        fields = asdict(policy) | {"freeze": freezes, "approvals": tuple(approvals)}
+        return FleetPolicy(**fields, outer=self.window)

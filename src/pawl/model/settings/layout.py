@@ -1,4 +1,4 @@
-"""The section `layout` of pawl.yaml: how components run on the hosts, and where their files lie."""
+"""The `layout` section of pawl.yaml: how components are installed and run on the hosts."""
 
 from __future__ import annotations
 
@@ -13,65 +13,70 @@ from pawl.model.settings.section import Section
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 WORKER = ("kubelet", "kube-proxy")
 OF_ROLE = {"control-plane": CONTROL_PLANE, "worker": WORKER}
-"""What a machine of a role has of a Kubernetes release."""
+"""The Kubernetes components that run on a host of each role."""
 COMPONENTS = ("etcd", *CONTROL_PLANE, "cloud-controller-manager", *WORKER)
 STATIC_PODS = ("etcd", *CONTROL_PLANE)
-"""What kubeadm runs as static pods (cmd/kubeadm/app/constants)."""
+"""The components that kubeadm runs as static pods (cmd/kubeadm/app/constants)."""
 RESTORE_MANIFESTS = "/etc/kubernetes/pawl-restore"
 """Where static pod manifests are kept while an etcd restore has the pods stopped."""
 
 
 KubeletAs = Literal["program", "programs", "packages"]
-"""How a release of the kubelet comes: alone; with kubeadm and kubectl, as plain programs; in
-packages of these three."""
+"""How the kubelet is installed: as a single binary (`program`), as binaries together with kubeadm
+and kubectl (`programs`), or from the packages of all three (`packages`)."""
 
 
 KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
 """The kubelet configuration file that kubeadm writes (10-kubeadm.conf)."""
 KUBEADM_FLAGS = (kubeadm_flags.FILE, "KUBELET_KUBEADM_ARGS")
-"""File and variable in which kubeadm gives a kubelet its flags."""
+"""The file and the variable in which kubeadm stores the kubelet's flags."""
 
 
 class ProgramConfig(Section, frozen=True, kw_only=True):
-    """A component whose systemd unit starts a plain file, such as /usr/local/bin/etcd of kubespray.
-    pawl puts another file in its place, by a rename, and keeps the old one below `layout.root`."""
+    """A component whose systemd unit runs a binary at a fixed path, such as /usr/local/bin/etcd
+    with kubespray. pawl replaces the binary with an atomic rename and keeps the old one under
+    `layout.root`."""
 
     file: str
-    """The program; its name is that of the component."""
+    """Path to the binary. The file name must match the component name."""
     flags: str = ""
     """The unit's EnvironmentFile, which holds the flags. Optional for etcd: without it, pawl reads
     etcd's settings but never edits them."""
     variable: str = "FLAGS"
-    """The variable in it that holds them. Where each flag has a variable of its own, how these
-    begin: `ETCD_` for ETCD_NAME and so on."""
+    """Variable in the EnvironmentFile that holds the flags. If each flag has its own variable, set
+    this to their common prefix, such as `ETCD_` for ETCD_NAME."""
     unit: str = ""
-    """Its unit, where `layout.unit` says another."""
+    """Name of the component's systemd unit, if it differs from `layout.unit`."""
 
 
 class LayoutConfig(Section, frozen=True, kw_only=True):
-    """How components run on the hosts, and where their files lie. `{component}` is replaced."""
+    """How components are installed and run on the hosts. `{component}` expands to the component
+    name."""
 
     kind: Literal["units", "kubeadm"] = "units"
-    """`units`: binaries below `root`, flags in files, a systemd unit each. `kubeadm`: the control
-    plane and etcd as static pods, the kubelet from a package; docs/kubeadm.md."""
+    """`units`: each component is a systemd unit, with binaries under `root` and flags in a file.
+    `kubeadm`: etcd and the control plane are static pods, and the kubelet is installed from a
+    package (see docs/kubeadm.md)."""
     manifests: str = "/etc/kubernetes/manifests"
-    """Directory of the static pods, with the kind `kubeadm`."""
+    """Directory of the static pod manifests, for `kind: kubeadm`."""
     root: str = "/opt/pawl"
-    """Binaries lie in ROOT/COMPONENT/VERSION, beside a link `current`. With the kind `kubeadm` pawl
-    keeps there what it has verified."""
+    """Installation directory. Binaries are stored in ROOT/COMPONENT/VERSION, next to a `current`
+    symlink. With `kind: kubeadm`, pawl stores verified artifacts here."""
     flags: str = "/etc/kubernetes/{component}.env"
     """File that holds a component's flags."""
     etcd_flags: str = "/etc/etcd/etcd.env"
-    """The same for etcd."""
+    """File that holds etcd's flags."""
     flags_variable: str = "FLAGS"
-    """The variable in it that holds them."""
+    """Variable in the flags file that holds the flags."""
     unit: str = "{component}.service"
-    """systemd unit of a component."""
+    """Name of a component's systemd unit."""
     programs: dict[str, ProgramConfig] = field(default_factory=dict)
-    """Components that run otherwise than the kind says, by their names; docs/kubespray.md."""
+    """Overrides, by component name, for components that are not installed the way `kind` implies.
+    See docs/kubespray.md."""
     epoch: str = "/var/lib/pawl/{cluster}.epoch"
-    """Where a host keeps the highest epoch that it has accepted (docs/concepts.md). `{cluster}`
-    becomes the cluster's name: two clusters can share a load balancer."""
+    """File in which a host stores the highest fencing epoch that it has accepted (see
+    docs/concepts.md). `{cluster}` expands to the cluster name, because two clusters can share a
+    load balancer host."""
     kube_proxy_health_port: Annotated[int, Meta(ge=1, le=65535)] = 10256
     """Port at which kube-proxy answers health checks (its --healthz-bind-address)."""
 
@@ -82,18 +87,20 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
 
     @property
     def kubelet(self) -> KubeletAs:
-        """Return how releases of the kubelet come."""
+        """Return how the kubelet is installed."""
         if self.kind != "kubeadm":
             return "program"
         return "programs" if "kubelet" in self.programs else "packages"
 
     def program_of(self, component: str) -> str:
-        """Return the plain file that a component's unit starts; "" where it starts none."""
+        """Return the fixed path of the component's binary, or "" if it is not listed in
+        `programs`."""
         program = self.programs.get(component)
         return program.file if program else ""
 
     def flags_file(self, component: str) -> str:
-        """Return the file that holds a component's flags; a static pod's manifest."""
+        """Return the file that holds a component's flags, which is the manifest for a static
+        pod."""
         if program := self.programs.get(component):
             return program.flags
         if self.is_pod(component):
@@ -103,19 +110,19 @@ class LayoutConfig(Section, frozen=True, kw_only=True):
         return self.etcd_flags if component == "etcd" else self.flags.format(component=component)
 
     def variable_of(self, component: str) -> str:
-        """Return the variable in that file which holds them, or how their variables begin."""
+        """Return the variable, or variable prefix, that holds the component's flags."""
         if program := self.programs.get(component):
             return program.variable
         kubeadm = self.kind == "kubeadm" and component == "kubelet"
         return KUBEADM_FLAGS[1] if kubeadm else self.flags_variable
 
     def unit_of(self, component: str) -> str:
-        """Return the systemd unit of a component; "" of a static pod."""
+        """Return the component's systemd unit, or "" for a static pod."""
         if (program := self.programs.get(component)) and program.unit:
             return program.unit
         return "" if self.is_pod(component) else self.unit.format(component=component)
 
     def for_cluster(self, cluster: str) -> LayoutConfig:
-        """Return the layout with that cluster's name in its paths."""
+        """Return the layout with `{cluster}` expanded in its paths."""
         epoch = self.epoch.replace("{cluster}", cluster)
         return msgspec.structs.replace(self, epoch=epoch)

@@ -1,4 +1,4 @@
-"""The section `load_balancer` of pawl.yaml: what stands before the API servers."""
+"""The `load_balancer` section of pawl.yaml: the load balancer in front of the API servers."""
 
 from __future__ import annotations
 
@@ -14,74 +14,76 @@ _SHUTDOWN_CHECKS = ("/readyz", "/readyz/shutdown")
 
 
 class LoadBalancerConfig(Section, frozen=True, kw_only=True):
-    """The balancer before the API servers. `haproxy` is driven by its runtime socket over SSH.
-    `health` is any that pawl cannot drain, such as a cloud's: if it checks /readyz, API servers
-    leave it by their own shutdown delay. With an `address` there is one on each control plane, and
-    the address moves to another before that is worked on. `local`: one that tries the next API
-    server where one refuses a connection, such as kubespray's proxy on each node, or nginx
-    (`stream`). `address`: one that moves between the control planes, by keepalived or kube-vip; it
-    leaves each before its API server stops. `aws-nlb` and `aws-elb`: a network and a classic load
-    balancer of AWS, whose servers pawl takes out and puts back by the API (docs/aws.md)."""
+    """The load balancer in front of the API servers. `haproxy`: pawl controls HAProxy through its
+    runtime socket over SSH. `health`: any load balancer that pawl cannot drain, such as a cloud
+    provider's. If it checks /readyz, it removes an API server during that server's shutdown delay.
+    If `address` is also set, the load balancer runs on each control plane node, and pawl moves the
+    virtual IP away before it changes a node. `local`: a proxy that tries the next API server when a
+    connection is refused, such as kubespray's per-node proxy or nginx (`stream`). `address`: a
+    virtual IP managed by keepalived or kube-vip, which pawl moves off a node before it stops the
+    API server. `aws-nlb` and `aws-elb`: an AWS Network or Classic Load Balancer, whose targets pawl
+    deregisters and registers through the AWS API (see docs/aws.md)."""
 
     kind: balancing.Kind = "haproxy"
-    """What it is."""
+    """Type of the load balancer."""
     host: str = ""
-    """Name of the HAProxy's machine in `hosts`."""
+    """Name of the HAProxy host in `hosts`."""
     address: str = ""
-    """Of the kinds `address` and `health`: the IP address that moves."""
+    """The virtual IP address, for the kinds `address` and `health`."""
     mover: str = "keepalived.service"
-    """What gives a control plane that address: a systemd unit, or the manifest of a static pod,
-    such as /etc/kubernetes/manifests/kube-vip.yaml."""
+    """The service that assigns the virtual IP to a control plane node: a systemd unit, or a static
+    pod manifest such as /etc/kubernetes/manifests/kube-vip.yaml."""
     name: str = ""
     """On AWS: the ARN of the API servers' target group, or the name of the classic load
     balancer."""
     detection_time: Seconds = 10.0
-    """Seconds in which one that pawl does not drive has noticed that an API server is ready, or is
-    not any more: its interval times its threshold."""
+    """Seconds that a load balancer not controlled by pawl needs to detect a change in an API
+    server's readiness: its health check interval times its threshold."""
     health_check: Annotated[str, Meta(pattern=r"^(/[A-Za-z0-9_./-]*|tcp|none)$")] = "/readyz"
-    """For the kind `health`: the path that it checks on API servers, `tcp` if it only connects, or
-    `none`. Only /readyz fails during an API server's shutdown delay."""
+    """For the kind `health`: the path that the load balancer checks on API servers, `tcp` for a
+    connection check, or `none`. Only /readyz fails during an API server's shutdown delay."""
     backend: str = "apiservers"
-    """The backend of the API servers."""
+    """Name of the HAProxy backend that contains the API servers."""
     socket: str = "/run/haproxy/admin.sock"
-    """Its runtime socket, with the level admin."""
+    """Path to HAProxy's runtime socket, which must have `level admin`."""
     config: str = "/etc/haproxy/haproxy.cfg"
-    """Its file; servers that come and go are written there too."""
+    """Path to HAProxy's configuration file. pawl updates it when it adds or removes servers."""
     leaves: Seconds | None = None
-    """Seconds that an API server goes on serving after it was drained, at least. This and the next
-    three are left out to have what its kind needs: 1, 0.2, 10 and 0 for `haproxy`, 180, 30, 300 and
-    240 for `aws-nlb`, 30, 30, 300 and 30 for `aws-elb`."""
+    """Minimum seconds that an API server keeps serving after it is drained. The defaults of this
+    and the next three settings depend on `kind`: 1, 0.2, 10 and 0 for `haproxy`; 180, 30, 300 and
+    240 for `aws-nlb`; 30, 30, 300 and 30 for `aws-elb`."""
     silent: Seconds | None = None
-    """Seconds without a new connection, before a drained API server is stopped."""
+    """Seconds that a drained API server must receive no new connections before it is stopped."""
     gives_up: Seconds | None = None
-    """Seconds after which a drained API server is stopped although new connections come."""
+    """Seconds after which a drained API server is stopped even if it still receives new
+    connections."""
     returns: Seconds | None = None
-    """Seconds until the balancer sends connections to an API server that is ready again, for the
-    prediction of a plan."""
+    """Seconds until the load balancer sends connections to an API server that is ready again. Used
+    for the plan's duration estimate."""
 
     @property
     def driven(self) -> bool:
-        """Return whether pawl takes API servers out of it; else they leave by themselves."""
+        """Return whether pawl drains API servers from this load balancer explicitly."""
         return self.kind not in ("health", "local")
 
     @property
     def detects_shutdown(self) -> bool:
-        """Return whether it stops using an API server during the shutdown delay."""
+        """Return whether the load balancer removes an API server during its shutdown delay."""
         return self.kind == "health" and self.health_check.rstrip("/") in _SHUTDOWN_CHECKS
 
     @property
     def misses_shutdown(self) -> bool:
-        """Return whether it keeps sending connections to an API server until that has exited."""
+        """Return whether the load balancer sends connections to an API server until it exits."""
         return self.kind == "health" and not self.detects_shutdown
 
     @property
     def times(self) -> balancing.Times:
-        """Return what its kind needs, with what stands here over it."""
-        told = {
+        """Return the default timing for this kind of load balancer, with overrides applied."""
+        configured = {
             "leaves": self.leaves,
             "silent": self.silent,
             "gives_up": self.gives_up,
             "returns": self.returns if self.driven else self.detection_time,
         }
-        given = {name: value for name, value in told.items() if value is not None}
-        return msgspec.structs.replace(balancing.TIMES[self.kind], **given)
+        overrides = {name: value for name, value in configured.items() if value is not None}
+        return msgspec.structs.replace(balancing.TIMES[self.kind], **overrides)

@@ -1,4 +1,4 @@
-"""The sections `hosts` and `machines` of pawl.yaml: which machines there are, who makes them."""
+"""The `hosts` and `machines` sections of pawl.yaml: the cluster's hosts and their provider."""
 
 from __future__ import annotations
 
@@ -10,55 +10,58 @@ Role = Literal["etcd", "control-plane", "worker", "load-balancer"]
 
 
 class TerraformConfig(Section, frozen=True, kw_only=True):
-    """The Terraform or OpenTofu configuration that declares the machines; docs/terraform.md."""
+    """The Terraform or OpenTofu configuration that declares the machines. See docs/terraform.md."""
 
     directory: LocalPath
-    """The root module of this cluster, where its `terraform init` was run."""
+    """Directory of the cluster's root module, in which you ran `terraform init`."""
     command: tuple[str, ...] = ("terraform",)
-    """Your own program and its first words, such as `[tofu]`."""
+    """The Terraform executable and any leading arguments, such as `[tofu]`."""
     var_files: tuple[LocalPath, ...] = ()
-    """Files of variables that Terraform does not load by itself."""
+    """Variable files that Terraform does not load automatically."""
     environment: tuple[str, ...] = ()
-    """More environment variables that it is given, by name or pattern (`VAULT_*`)."""
+    """Additional environment variables to pass to Terraform, by name or glob pattern
+    (`VAULT_*`)."""
 
 
 class MachinesConfig(Section, frozen=True, kw_only=True):
-    """Who makes and removes machines. `none`: pawl upgrades in place only."""
+    """The provider that creates and deletes machines. With `none`, pawl upgrades only in place."""
 
     provider: Literal["none", "lab", "terraform", "aws"] = "none"
-    """`lab`: machines of a lab. `terraform`: those that Terraform or OpenTofu declares. `aws`: API
-    servers and workers of Auto Scaling groups."""
+    """`lab`: machines of a local test cluster. `terraform`: machines declared in Terraform or
+    OpenTofu. `aws`: control plane and worker instances in Auto Scaling groups."""
     lab: str = ""
-    """The lab's name."""
+    """Name of the lab cluster, for the `lab` provider."""
     terraform: TerraformConfig | None = None
-    """Where they are declared, with the provider `terraform`."""
+    """The Terraform configuration, for the `terraform` provider."""
 
     @property
     def adds(self) -> bool:
-        """Return whether pawl may have machines added and removed; what is declared in git may only
-        be made anew."""
+        """Return whether pawl may add and remove machines.
+
+        Machines that are declared in Terraform can only be recreated.
+        """
         return self.provider not in ("none", "terraform")
 
     @property
     def remakes(self) -> bool:
-        """Return whether a machine can be made anew with the disk and address that it has."""
+        """Return whether the provider can recreate a machine with the same disk and address."""
         return self.provider not in ("none", "aws")
 
 
 class HostConfig(Section, frozen=True, kw_only=True):
-    """One machine. `node` is its Kubernetes node name where it differs from `name`."""
+    """A host of the cluster."""
 
     name: str
-    """What pawl calls it."""
+    """Name of the host in pawl's plans and output."""
     address: str
-    """Where sshd and its components answer."""
+    """Address at which pawl reaches the host's SSH server and cluster components."""
     roles: tuple[Role, ...]
-    """What runs there."""
+    """Roles of the host."""
     pool: str = "default"
-    """Nodes of one pool are upgraded together, after a canary. Control planes are always the pool
-    `control-plane`."""
+    """Node pool. The nodes of a pool are upgraded together, after a canary node. Control plane
+    nodes are always in the `control-plane` pool."""
     node: str = ""
-    """Its node's name, where that is another."""
+    """Kubernetes node name, if it differs from `name`."""
 
     @property
     def node_name(self) -> str:

@@ -1,4 +1,4 @@
-"""The section `metrics` of pawl.yaml: a Prometheus-compatible server, and the gates over it."""
+"""The `metrics` section of pawl.yaml: a Prometheus-compatible server and its health checks."""
 
 from __future__ import annotations
 
@@ -16,90 +16,100 @@ Unit = Literal["s", "bytes", "ratio", "cores", "1/s", "count"]
 
 
 class GateConfig(Section, frozen=True, kw_only=True):
-    """One gate: numbers over a shipped gate of that name, or a gate of your own, which needs `kind`
-    and `query`. What is left out stays as shipped. docs/verify.md says what each number does."""
+    """A metric-based health check. Use the name of a built-in check to override its settings;
+    omitted settings keep their defaults. A custom check requires `kind` and `query`. See
+    docs/verify.md for the effect of each threshold."""
 
     enabled: bool = True
-    """No: not judged."""
+    """Set to false to disable the check."""
     kind: Kind | None = None
-    """Beside old nodes, its growth, or a number."""
+    """`compare` compares upgraded nodes with old nodes, `trend` checks the growth over time, and
+    `limit` checks a fixed threshold."""
     query: str | None = None
-    """PromQL; `$window` stands for the range of its rates."""
+    """PromQL query. `$window` expands to the range for rate functions."""
     by: By | None = None
-    """Whose series it is."""
+    """Whether the query returns a series per pod, per node or for the whole cluster."""
     worse: Worse | None = None
-    """Which way is bad."""
+    """Direction of change that counts as a regression."""
     ratio: Annotated[float, Meta(gt=0)] | None = None
-    """Treatment / control that is still allowed; of a trend, the growth within an hour."""
+    """Maximum allowed ratio of treatment (upgraded) to control (old). For a `trend` check, the
+    maximum growth per hour."""
     ratio_down: Annotated[float, Meta(gt=0)] | None = None
-    """The same downwards."""
+    """Like `ratio`, but for a decrease of the metric."""
     change: Annotated[float, Meta(ge=0)] | None = None
-    """Differences below this, in the query's unit, are never too much."""
+    """Differences smaller than this value, in the query's unit, never fail the check."""
     limit: float | None = None
-    """What a `limit` must not pass twice in a row."""
+    """Threshold of a `limit` check. The check fails if the metric crosses it twice in a row."""
     level: Level | None = None
-    """What of a series is compared."""
+    """Statistic of each series to compare."""
     spread: Annotated[float, Meta(gt=0)] | None = None
-    """How much equal nodes are expected to differ, as a share of the level."""
+    """Expected variation between identical nodes, as a fraction of the median or mean."""
     unit: Unit | None = None
-    """How its numbers are printed."""
+    """Unit in which the metric's values are displayed."""
     required: bool | None = None
-    """No data holds the run, even if this was never measured. Yes for a gate of your own."""
+    """Block the run if the query returns no data, even if it never has. Defaults to true for custom
+    checks."""
 
 
 class MetricsConfig(Section, frozen=True, kw_only=True):
-    """A Prometheus-compatible server (Prometheus, Thanos, Mimir, VictoriaMetrics), read by the
-    gates of `pawl verify` and of a run. Nothing is written there; without this section there are
-    no gates."""
+    """A Prometheus-compatible server (Prometheus, Thanos, Mimir, VictoriaMetrics) that pawl queries
+    for health checks during a run and in `pawl verify`. pawl never writes to it. Without this
+    section, metric-based health checks are disabled."""
 
     url: str
-    """What stands before /api/v1, e.g. https://prometheus.shop.example:9090."""
+    """Base URL of the server without /api/v1, such as https://prometheus.shop.example:9090."""
     ca: AccessFile = ""
-    """CA of its certificate; the system's where empty."""
+    """Path to the CA certificate of the metrics server. Defaults to the system trust store."""
     cert: AccessFile = ""
-    """Client certificate and key, where it asks for one."""
+    """Path to a client certificate, if the metrics server requires one."""
     key: SecretFile = ""
-    """Its private key."""
+    """Path to the private key of the client certificate."""
     token_file: SecretFile = ""
-    """File with a bearer token; read anew each time, and sent by https only."""
+    """File that contains a bearer token. The token is reread for each request and sent only over
+    HTTPS."""
     user: str = ""
-    """Who asks, where the server wants a name and a password (basic authentication)."""
+    """User name for basic authentication."""
     password_file: SecretFile = ""
-    """File with that password; handled as a token is."""
+    """File that contains the password for basic authentication. It is handled like `token_file`."""
     tenant: str = ""
-    """Sent as X-Scope-OrgID (Mimir, Cortex, Loki gateways)."""
+    """Tenant ID, sent in the X-Scope-OrgID header (Mimir, Cortex, Loki gateways)."""
     labels: dict[str, str] = field(default_factory=dict)
-    """Labels of this cluster's series, where the server holds those of several clusters, e.g.
-    {cluster: shop}. Queries ask for nothing else, and nothing else is silenced."""
+    """Labels that identify this cluster's series on a server shared by several clusters, such as
+    {cluster: shop}. All queries and silences are restricted to these labels."""
     timeout: Annotated[float, Meta(gt=0)] = 30.0
-    """Seconds for one query."""
+    """Timeout in seconds for one query."""
     step: Annotated[float, Meta(ge=1)] = 15.0
-    """Seconds between samples; the scrape interval, or a multiple of it."""
+    """Seconds between samples. Use the scrape interval or a multiple of it."""
     rate_window: Annotated[float, Meta(ge=1)] = 60.0
-    """What `$window` stands for in queries, in seconds: four scrape intervals."""
+    """Value of `$window` in queries, in seconds. Use four times the scrape interval."""
     warm_up: Annotated[float, Meta(ge=0)] = 120.0
-    """Seconds after its start in which a pod is not judged; for a trend two and a half times as
-    long."""
+    """Seconds after a pod starts during which its metrics are ignored. `trend` checks wait 2.5
+    times as long."""
     node_label: str = "node"
-    """The label that holds a node's name in series by node."""
+    """Label that holds the node name in per-node series."""
     placement: str = (
         "kube_pod_info unless on (namespace, pod) "
         '(kube_pod_status_phase{phase=~"Succeeded|Failed"} == 1)'
     )
-    """PromQL whose series carry the labels namespace, pod and node: which pod runs where."""
+    """PromQL query that maps pods to nodes. Its series must have the labels namespace, pod and
+    node."""
     gates: dict[str, GateConfig] = field(default_factory=dict)
-    """By name, over the shipped gates; see docs/verify.md."""
+    """Custom health checks and overrides of built-in ones, by name. See docs/verify.md."""
     gates_file: AccessFile = ""
-    """The same mapping in a file of its own; what stands in pawl.yaml goes over it."""
+    """File with health checks in the same format as `gates`. Entries in pawl.yaml take
+    precedence."""
     rules: tuple[LocalFile, ...] = ()
-    """Files with Prometheus alerting rules; their expressions are judged, without their `for`."""
+    """Files with Prometheus alerting rules to evaluate as health checks. Their `for` clauses are
+    ignored."""
     server_rules: bool = False
-    """Judge what the server's own alerting rules say too, from their pending state on."""
+    """Also use the server's own alerting rules as health checks. Pending alerts count as well as
+    firing ones."""
     expected_alerts: tuple[str, ...] = ("Watchdog", "InfoInhibitor", "KubeVersionMismatch")
-    """Alerts that an upgrade may raise; KubeVersionMismatch is true in each one."""
+    """Alerts that are expected during an upgrade. KubeVersionMismatch, for example, fires in every
+    upgrade."""
     alertmanager: str = ""
-    """URL of an Alertmanager in which the alerts of a machine are silenced while it is worked on;
-    with the same CA, certificate, and token or password."""
+    """URL of an Alertmanager in which pawl silences a host's alerts while it upgrades that host.
+    pawl uses the same CA and credentials as for the metrics server."""
     silenced_alerts: tuple[str, ...] = (
         "KubeNodeNotReady",
         "KubeNodeUnreachable",
@@ -108,6 +118,7 @@ class MetricsConfig(Section, frozen=True, kw_only=True):
         "NodeDown",
         "etcdMembersDown",
     )
-    """Alerts that are silenced, for that machine alone."""
+    """Alerts to silence. Each silence applies only to the host that is being upgraded."""
     silence_after: Seconds = 300.0
-    """Seconds in which they stay silenced after the work on it: as far as rules look back."""
+    """Seconds that a silence stays active after the host's upgrade. Set it to the longest lookback
+    of your alerting rules."""

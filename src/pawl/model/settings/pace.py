@@ -1,8 +1,7 @@
-"""How fast pods may move: caps, what slows a run down, and times that are assumed where nothing
-tells them.
+"""Rate limits for relocating pods, backoff triggers, and default durations for estimates.
 
-The same struct is `policy.pace` in pawl.yaml and a part of each plan, so that plan and run go by
-the same numbers, and the digest covers them.
+The same struct is used for `policy.pace` in pawl.yaml and is embedded in each plan. The plan and
+its run therefore use the same values, and the plan digest covers them.
 """
 
 from __future__ import annotations
@@ -20,66 +19,75 @@ Pause = Annotated[float, Meta(ge=0.1, le=86_400)]
 
 
 class Pace(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """How fast pods may move. Each plan holds these numbers, so a change here asks for a new plan.
+    """Rate limits for relocating pods. They are stored in each plan, so a change requires a new
+    plan.
 
-    The caps are the field's defaults (docs/workloads.md); a time that is assumed is used where the
-    cluster's own pods do not tell it. Seconds, and shares of 1.
+    The default limits follow common practice (see docs/workloads.md). Estimated durations are used
+    only if pawl cannot measure them from the cluster's pods. Times are in seconds, and shares are
+    fractions between 0 and 1.
     """
 
     starts_share: Share = 0.05
-    """Pod starts in flight, as a share of all pods that a plan moves."""
+    """Maximum concurrent pod starts, as a fraction of all pods that the plan relocates."""
     min_starts: AtLeastOne = 2
-    """Pod starts in flight that are allowed in any case."""
+    """Number of concurrent pod starts that is always allowed, regardless of `starts_share`."""
     provider_share: Share = 0.25
-    """Clients of one provider that may reconnect together, as a share of them; one may always."""
+    """Fraction of a backing service's client pods that may reconnect at the same time. At least one
+    is always allowed."""
     pulls: AtLeastOne = 10
-    """Image pulls from one registry at once."""
+    """Maximum concurrent image pulls from one registry."""
     settle: Time = 10.0
-    """How long a workload stays Ready before what depends on it begins."""
+    """Seconds that a workload must stay Ready before pawl relocates the workloads that depend on
+    it."""
     handover: Time = 2.0
-    """How long the only successor of an only pod is Ready before that pod goes. A kube-proxy learns
-    of it at its next sync, of which there is one a second at most (iptables.minSyncPeriod)."""
+    """For a single-replica workload, seconds that the replacement pod must be Ready before the old
+    pod is removed. kube-proxy picks up the new endpoint at its next sync, which happens at most
+    once per second (iptables.minSyncPeriod)."""
     slow_start_ratio: Annotated[float, Meta(ge=1)] = 2.0
-    """A start that takes so many times what its workload usually takes halves the starts in flight:
-    the cluster is not well. So does an API server that asks for fewer requests."""
+    """If a pod takes this many times longer than usual to start, pawl assumes that the cluster is
+    overloaded and halves the number of concurrent starts. API server throttling has the same
+    effect."""
     busy_cpu_share: Share = 0.8
-    """So does a provider that uses more than this share of its CPU limit."""
+    """If a backing service uses more than this fraction of its CPU limit, pawl halves the number of
+    concurrent pod starts."""
     backoff_interval: Time = 5.0
-    """Within so long they are halved once: one cause is told many times."""
+    """Minimum seconds between two reductions of concurrent pod starts, because one cause often
+    produces several signals."""
     recover_after: AtLeastOne = 3
-    """Batches without such trouble before one start more is allowed, up to the cap."""
+    """Number of batches without a backoff after which pawl allows one more concurrent pod start, up
+    to the maximum."""
     retry_delay: Pause = 1.0
-    """How long at least until a pod that was refused is asked to go again; each time up to three
-    times as long as the last, at random, so that many that were refused together do not come back
-    together. `kubectl drain` uses 5 s."""
+    """Minimum seconds before a rejected eviction is retried. Each delay is random, up to three
+    times the previous one, so that retries are spread out. `kubectl drain` uses 5 s."""
     max_retry_delay: Pause = 30.0
-    """How long at most."""
+    """Maximum seconds before a rejected eviction is retried."""
     unschedulable_timeout: Time = 60.0
-    """How long a successor may have no node before the run pauses."""
+    """Seconds that a replacement pod may remain unschedulable before the run pauses."""
     last_ready_timeout: Time = 60.0
-    """How long the last successors may take in any case, once their node is empty; else as long as
-    a drain waits (`policy.timeouts.eviction`)."""
+    """Minimum seconds that pawl waits for the last replacement pods after a node is drained.
+    Otherwise the drain timeout (`policy.timeouts.eviction`) applies."""
     schedule: Time = 1.0
-    """Assumed until a pod has a node."""
+    """Estimated seconds to schedule a pod."""
     pull: Time = 5.0
-    """Assumed for one image."""
+    """Estimated seconds to pull one image."""
     ready: Time = 10.0
-    """Assumed from start to Ready, where no pod of the workload tells it."""
+    """Estimated seconds from pod start to Ready, if no existing pod of the workload provides a
+    measurement."""
     stop: Time = 5.0
-    """Assumed until a pod has ended; its grace period, where that is shorter."""
+    """Estimated seconds for a pod to terminate, capped at its grace period."""
     detach: Time = 10.0
-    """Assumed until one volume has left its node."""
+    """Estimated seconds to detach a volume from its node."""
     attach: Time = 15.0
-    """Assumed until it is on the new one."""
+    """Estimated seconds to attach a volume to the new node."""
     boot: Time = 60.0
-    """Assumed until a new machine is a Ready node."""
+    """Estimated seconds for a new machine to become a Ready node."""
     machine_removal: Time = 15.0
-    """Assumed from the last move until the old machine is gone."""
+    """Estimated seconds to delete an old machine after its last pod is relocated."""
 
     def starts(self, pods: int) -> int:
-        """Return how many pods may start at once in a plan that moves so many pods."""
+        """Return the maximum concurrent pod starts for a plan that relocates `pods` pods."""
         return max(self.min_starts, math.floor(self.starts_share * pods))
 
     def clients(self, pods: int) -> int:
-        """Return how many of a provider's clients may reconnect at once."""
+        """Return how many of a backing service's `pods` clients may reconnect at the same time."""
         return max(1, math.floor(self.provider_share * pods))

@@ -1,5 +1,4 @@
-"""The section `page` of fleet.yaml and pawl.yaml: where people see how clusters stand, and who may
-do what there."""
+"""The `page` section of fleet.yaml and pawl.yaml: the web UI and its access control."""
 
 from __future__ import annotations
 
@@ -9,28 +8,32 @@ LOOK, APPROVE, OPERATE = "look", "approve", "operate"
 
 
 class PageConfig(Section, frozen=True, kw_only=True):
-    """The page of `pawl serve`. Without `trusted_proxies` it only shows, and only to this machine.
+    """The web UI of `pawl serve`. Without `trusted_proxies`, it is read-only and accepts only local
+    connections.
 
-    With them the company's proxy (oauth2-proxy, a gateway) signs people in, and says in headers who
-    they are. Those headers count from these addresses alone."""
+    With `trusted_proxies`, your authenticating proxy (such as oauth2-proxy or a gateway) signs
+    users in and passes their identity in HTTP headers. pawl trusts these headers only from the
+    listed addresses.
+    """
 
     listen: str = "127.0.0.1:8484"
-    """Address and port."""
+    """Address and port on which the web UI listens."""
     trusted_proxies: tuple[str, ...] = ()
-    """Addresses, or networks, of the proxy as this machine sees it."""
+    """Source IP addresses or networks of the authenticating proxy."""
     user_header: str = "X-Forwarded-User"
-    """In which it names the person."""
+    """HTTP header in which the proxy passes the user name."""
     groups_header: str = "X-Forwarded-Groups"
-    """In which it names the person's groups, with commas between them."""
+    """HTTP header in which the proxy passes the user's groups, separated by commas."""
     look: tuple[str, ...] = ()
-    """Groups that may look; none: everybody who is signed in."""
+    """Groups that may view the web UI. If empty, every signed-in user may."""
     approve: tuple[str, ...] = ()
     """Groups that may approve plans and points of no return."""
     operate: tuple[str, ...] = ()
     """Groups that may run, pause, resume and abort."""
     two_people: bool = False
-    """Whether a plan is approved by somebody else than who made it."""
+    """Require that a plan is approved by someone other than its author."""
     scrapers: tuple[str, ...] = ()
     """Addresses or networks that may read /metrics. Without a proxy, loopback is allowed too."""
     url: str = ""
-    """Where people reach the page, for the links in notifications: https://pawl.example.com."""
+    """External URL of the web UI, used for links in notifications, such as
+    https://pawl.example.com."""

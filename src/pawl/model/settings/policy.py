@@ -1,4 +1,4 @@
-"""The sections `policy` and `backup` of pawl.yaml: what a run allows, and how long it waits."""
+"""The `policy` and `backup` sections of pawl.yaml: approvals, limits, timeouts and snapshots."""
 
 from __future__ import annotations
 
@@ -12,137 +12,147 @@ from pawl.model.settings.section import LocalFile, LocalPath, Seconds, Section
 
 
 class BackupConfig(Section, frozen=True, kw_only=True):
-    """Where etcd snapshots go. A plan that makes one is refused without a place: that is each plan
-    that touches etcd or passes a point of no return."""
+    """Storage of etcd snapshots. A backup directory is required for every plan that changes etcd or
+    passes a point of no return, because those plans take a snapshot."""
 
     directory: LocalPath = ""
-    """On this machine."""
+    """Local directory in which pawl stores etcd snapshots."""
     keep: Annotated[int, Meta(ge=1)] = 10
-    """Snapshots of this cluster that are kept, the newest. Others in the directory are not
-    touched, nor is one that a run may still need."""
+    """Number of most recent snapshots to keep for this cluster. pawl never deletes other clusters'
+    snapshots or a snapshot that a run may still need."""
     max_age: Seconds = 600.0
-    """Seconds: a point of no return makes a new snapshot where the last one is older, because its
-    approval came late, say."""
+    """Maximum age in seconds of the snapshot at a point of no return. If the latest snapshot is
+    older, for example after a late approval, pawl takes a new one."""
 
 
 class SoakConfig(Section, frozen=True, kw_only=True):
-    """How long pawl watches before it passes a gate, in seconds."""
+    """Soak times in seconds: how long pawl monitors the cluster before a run continues."""
 
     etcd: Seconds = 900.0
-    """Before the last member, while binary rollback is open."""
+    """Soak time before the last etcd member is upgraded, while a binary rollback is still
+    possible."""
     control_plane: Seconds = 900.0
-    """On the new binary with the old emulated version."""
+    """Soak time while the control plane runs the new binaries and emulates the old version."""
     node: Seconds = 300.0
-    """After the canary of a pool. Gates judge pods from `metrics.warm_up` after their start."""
+    """Soak time after the canary node of a pool. Health checks include a pod only once it has run
+    for `metrics.warm_up`."""
     add_on: Seconds = 300.0
-    """After each of `add_ons`."""
+    """Soak time after each add-on in `add_ons` is upgraded."""
     final: Seconds = 300.0
-    """After the last nodes, before the run has landed, where measurements are judged: without it
-    these nodes never are. 0: the run lands at once."""
+    """Soak time after the last nodes are upgraded, if metric-based health checks are enabled.
+    Without it, those nodes are never checked. Set it to 0 to complete the run immediately."""
 
 
 class TimeoutConfig(Section, frozen=True, kw_only=True):
-    """Deadlines in seconds. Passing one means "unknown", never "failed": pawl observes again."""
+    """Timeouts in seconds. After a timeout, pawl treats the outcome as unknown rather than failed,
+    and checks the state again."""
 
     read: Seconds = 5.0
-    """One reading of one source, and one login to a host by SSH, which has 5 at least."""
+    """Timeout for reading one data source. Also the SSH login timeout, which is at least 5
+    seconds."""
     check_ttl: Seconds = 1.0
-    """From the last look at the others to the stop of an etcd member or API server; a host refuses
-    an order that comes later, and pawl looks again. To a host where that happened, the next order
-    may take twice as long, up to four times."""
+    """Maximum time between checking the health of the other replicas and stopping an etcd member or
+    API server. The host rejects a stop command that arrives later, and pawl repeats the check.
+    After a rejection, the limit for that host doubles, up to four times this value."""
     stop: Seconds = 120.0
-    """An API server without --shutdown-watch-termination-grace-period waits 60 s for watches."""
+    """Timeout for a component to stop. An API server without
+    --shutdown-watch-termination-grace-period waits 60 s for open watches."""
     member_healthy: Seconds = 60.0
-    """Until a swapped etcd member serves."""
+    """Timeout for an upgraded etcd member to serve requests."""
     member_caught_up: Seconds = 300.0
-    """Until it has what the leader has."""
+    """Timeout for an etcd member to catch up with the leader."""
     apiserver_ready: Seconds = 120.0
-    """Until its /readyz is ok at its own address."""
+    """Timeout for an API server's /readyz to succeed at its own address."""
     node_ready: Seconds = 300.0
-    """Until a node is Ready."""
+    """Timeout for a node to become Ready."""
     daemonsets_ready: Seconds = 300.0
-    """Until the DaemonSet pods of a new machine are Ready, so that pods may move there. A DaemonSet
-    that is Ready on no other node is not waited for. Also how long no new pod may come while an
-    add-on is rolled out. 0: they are not asked."""
+    """Timeout for the DaemonSet pods on a new machine to become Ready before workloads move there.
+    A DaemonSet that is not Ready on any other node is ignored. Also the longest time that an add-on
+    rollout may go without a new pod. 0 disables the check."""
     kube_proxy_ready: Seconds = 30.0
-    """Until kube-proxy of a new machine answers health checks, which is some time after the node is
-    Ready (half a second in the lab). Later than that is told, and pods move there. 0: not asked."""
+    """Timeout for kube-proxy on a new machine to pass its health check, which happens shortly after
+    the node is Ready (half a second in test clusters). After the timeout, pawl reports the delay
+    and moves pods there anyway. 0 disables the check."""
     eviction: Seconds = 900.0
-    """How long a drain waits while no pod leaves the node. Pods of Jobs are waited for until they
-    have completed."""
+    """How long a drain waits without any pod leaving the node. pawl waits for pods of Jobs to
+    complete."""
     volume_detach: Seconds = 300.0
-    """Until no volume is attached to a node whose machine is to go; then the machine is kept, and a
-    person looks at the VolumeAttachments."""
+    """Timeout for all volumes to detach from a node before its machine is deleted. After the
+    timeout, pawl keeps the machine so that you can inspect the VolumeAttachments."""
     machine_ready: Seconds = 600.0
-    """Until a machine that was made anew answers."""
+    """Timeout for a recreated machine to become reachable."""
     etcd_converge: Seconds = 30.0
-    """Until etcd's cluster or storage version has moved."""
+    """Timeout for etcd's cluster version or storage version to change."""
     stage: Seconds = 300.0
-    """One upload, or one long piece of work on a host."""
+    """Timeout for one upload or one long-running operation on a host."""
 
 
 class LimitConfig(Section, frozen=True, kw_only=True):
-    """Thresholds of the checks."""
+    """Thresholds for preflight and safety checks."""
 
     certificate_days: Annotated[float, Meta(ge=0)] = 30.0
-    """Days that each certificate must still be valid."""
+    """Minimum remaining validity of each certificate, in days."""
     certificate_renewal: Annotated[float, Meta(ge=0)] = 180.0
-    """Days: of a cluster made by kubeadm, certificates that end sooner are renewed right before the
-    restarts that an upgrade of the control plane has anyway. 0: never."""
+    """In a kubeadm cluster, certificates that expire within this many days are renewed just before
+    the control plane restarts for its upgrade. 0 disables renewal."""
     clock_offset: Seconds = 1.0
-    """Seconds that a host's clock may be off."""
+    """Maximum clock skew of a host, in seconds."""
     disk_free_ratio_of_db: Annotated[float, Meta(ge=1)] = 3.0
-    """Free disk of an etcd member, in sizes of its database."""
+    """Minimum free disk space on an etcd member, as a multiple of its database size."""
     disk_free_bytes: Annotated[int, Meta(ge=0)] = 2_000_000_000
-    """Free disk of every host."""
+    """Minimum free disk space on every host, in bytes."""
     etcd_quota_ratio: Annotated[float, Meta(gt=0, le=1)] = 0.8
-    """Share of its quota that an etcd database may use."""
+    """Maximum size of an etcd database, as a fraction of its quota."""
     etcd_lag_entries: Annotated[int, Meta(ge=0)] = 5000
-    """Entries that an etcd member may be behind its leader."""
+    """Maximum number of Raft entries by which an etcd member may lag behind the leader."""
     min_api_servers: Annotated[int, Meta(ge=1)] = 2
-    """API servers that must stay in the load balancer while one is out. A cluster with a single
-    API server is upgraded with an announced outage instead."""
+    """Minimum number of API servers that must remain in the load balancer while one is being
+    upgraded. A cluster with a single API server is upgraded with announced downtime instead."""
     max_unavailable: Annotated[int, Meta(ge=1)] = 1
-    """Nodes that are worked on at once, in place."""
+    """Maximum number of nodes that are upgraded in place at the same time."""
     max_surge: Annotated[int, Meta(ge=1)] = 1
-    """New nodes at a time, by replacement."""
+    """Maximum number of new nodes that are added at a time when nodes are replaced."""
     max_quarantined: Annotated[int, Meta(ge=0)] = 0
-    """Nodes that may stay behind, closed and old, because they could not be drained: each is
-    reported, and the rest goes on. One more than that pauses the run."""
+    """Maximum number of nodes that may be left cordoned on the old version because they could not
+    be drained. pawl reports each one and continues. If the limit is exceeded, the run pauses."""
 
 
 class GatesConfig(Section, frozen=True, kw_only=True):
-    """Whether measurements may stop a run. Nothing happens where `metrics` is not set.
+    """Whether metric-based health checks can pause a run. Has no effect unless `metrics` is set.
 
-    `off`: not read. `watch`: read, told and reported, but nothing is stopped. `block`: a fail
-    pauses the run, and so does what cannot be told. `proven`: block, once `pawl verify --history`
-    has found that these gates failed for nothing in at most `false_alarms` of past windows; watch
-    until then.
+    `off`: the checks do not run. `watch`: results are reported but never pause the run. `block`: a
+    failed or inconclusive check pauses the run. `proven`: like `watch` until `pawl verify
+    --history` shows a false alarm rate of at most `false_alarms` on historical data, then like
+    `block`.
     """
 
     mode: Literal["off", "watch", "proven", "block"] = "proven"
-    """See above."""
+    """How health check results affect a run: `off`, `watch`, `proven` or `block`."""
     false_alarms: Annotated[float, Meta(ge=0, le=1)] = 0.02
-    """Share of past windows in which the gates may have failed for nothing."""
+    """Maximum fraction of historical time windows with a false alarm, for the `proven` mode."""
     interval: Annotated[float, Meta(ge=1)] = 30.0
-    """Seconds between two looks; a fail counts when the next look says it too."""
+    """Seconds between evaluations of the health checks. A failure counts only if the next
+    evaluation confirms it."""
     window: Annotated[float, Meta(ge=60)] = 3600.0
-    """How far back a look reaches at most."""
+    """Maximum lookback of a health check evaluation, in seconds."""
     soak_extension: Seconds = 900.0
-    """How much longer a soak lasts until the gates can tell; then a person must."""
+    """Maximum seconds by which a soak is extended while the health checks are inconclusive. After
+    that, an operator must decide."""
     on_fail: Literal["pause", "roll-back-nodes"] = "pause"
-    """`roll-back-nodes`: nodes that carry the new kubelet go back by themselves after a fail."""
+    """Action when a health check fails. `pause` pauses the run. `roll-back-nodes` automatically
+    rolls back the nodes that run the new kubelet."""
 
 
 class PolicyConfig(Section, frozen=True, kw_only=True):
-    """How a run behaves: what needs a person, how long it watches and waits, what it allows."""
+    """The approvals, soak times, timeouts and limits that apply to a run."""
 
     approvals: tuple[Literal["plan", "etcd-last-member", "control-plane-finish"], ...] = (
         "plan",
         "etcd-last-member",
         "control-plane-finish",
     )
-    """Which must be given with `pawl approve`; in a chain, each point of no return has its own."""
+    """Approvals that you must give with `pawl approve`. In an upgrade across several minor
+    versions, each point of no return needs its own approval."""
     soak: SoakConfig = field(default_factory=SoakConfig)
     timeouts: TimeoutConfig = field(default_factory=TimeoutConfig)
     limits: LimitConfig = field(default_factory=LimitConfig)
@@ -151,17 +161,18 @@ class PolicyConfig(Section, frozen=True, kw_only=True):
     window: tuple[Window, ...] = ()
     freeze: tuple[Freeze, ...] = ()
     packs: tuple[LocalFile, ...] = ()
-    """Verification packs that each run makes before, during and after; docs/verify.md."""
+    """Verification packs to execute before, during and after each run. See docs/verify.md."""
     durations: dict[str, Seconds] = field(default_factory=dict)
-    """Predicted seconds by kind of step ("swap-api-server"), in place of what pawl has learned."""
+    """Estimated duration in seconds by step kind (such as "swap-api-server"). Overrides the
+    estimates that pawl has learned from earlier runs."""
     attempts: Annotated[int, Meta(ge=1)] = 3
-    """How often a failing step is tried before the run halts."""
+    """Maximum number of attempts for a failing step before the run halts."""
     retry_delay: Seconds = 5.0
-    """Seconds until it is tried again."""
+    """Seconds to wait before retrying a failed step."""
     recovery_timeout: Seconds = 600.0
-    """How long a run waits for the cluster to be healthy again before it halts."""
+    """Seconds that a run waits for the cluster to become healthy again before it halts."""
 
     @property
     def schedule(self) -> Schedule:
-        """Return windows and freezes together."""
+        """Return the maintenance windows and change freezes as a schedule."""
         return Schedule(windows=self.window, freezes=self.freeze)

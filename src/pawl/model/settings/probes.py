@@ -10,41 +10,45 @@ from pawl.model.settings.section import Seconds, Section
 
 
 class ServiceProbe(Section, frozen=True, kw_only=True):
-    """A workload that the prober uses as its users do: a new connection for each request.
+    """A workload to which the prober sends HTTP requests, each on a new connection.
 
-    Either fixed `urls` (tried in turn), or `node_port`: then the prober plays the cloud's load
-    balancer and spreads requests over the nodes that are Ready and take new connections.
+    Set either `urls`, which are requested in rotation, or `node_port`. With `node_port`, the prober
+    acts like a cloud load balancer and spreads requests over the nodes that are Ready and accept
+    new connections.
     """
 
     name: str
-    """Its lane in the report."""
+    """Name of the service in the report."""
     urls: tuple[str, ...] = ()
-    """Asked in turn. Of https, this machine must trust the certificate."""
+    """URLs to request in rotation. HTTPS certificates must be trusted by the system that runs
+    pawl."""
     node_port: Annotated[int, Meta(ge=0, le=65535)] = 0
-    """Its port on every node; 0 for none."""
+    """NodePort of the service, or 0 if `urls` is used."""
     path: str = "/"
-    """What is asked for there."""
+    """HTTP path to request on the NodePort."""
 
 
 class ProbesConfig(Section, frozen=True, kw_only=True):
-    """Traffic of the prober during a run, in requests a second, and what it may last."""
+    """Request rates and time limits of the prober, which sends test traffic during a run."""
 
     services: tuple[ServiceProbe, ...] = ()
-    """Workloads that are asked."""
+    """Workloads to probe."""
     api_per_second: Annotated[float, Meta(ge=0)] = 10.0
-    """On new connections, and as many on kept ones."""
+    """Kubernetes API requests per second on new connections. The prober sends the same number on
+    persistent connections."""
     service_per_second: Annotated[float, Meta(ge=0)] = 5.0
-    """To each service."""
+    """Requests per second to each probed service."""
     etcd_writes_per_second: Annotated[float, Meta(ge=0)] = 50.0
-    """Of all writers together."""
+    """Total etcd writes per second across all writers."""
     etcd_writers: Annotated[int, Meta(ge=1)] = 6
-    """How many write at once."""
+    """Number of concurrent etcd writers."""
     deadline: Seconds = 10.0
-    """Seconds after which a request has failed."""
+    """Seconds after which a probe request counts as failed."""
     baseline: Seconds = 10.0
-    """Seconds that are measured before a run begins, with which the report compares it."""
+    """Seconds of traffic to measure before a run starts. The report compares the run with this
+    baseline."""
     max_hours: Annotated[float, Meta(gt=0)] = 12.0
-    """Then the prober ends by itself."""
+    """Hours after which the prober exits automatically."""
     give_up: Seconds = 1800.0
-    """Seconds without a single answer from the cluster after which it ends too: a cluster that was
-    taken down needs no traffic. `pawl resume` starts it anew."""
+    """The prober exits after this many seconds without any response, because the cluster may have
+    been deleted. `pawl resume` restarts it."""

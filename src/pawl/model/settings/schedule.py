@@ -1,6 +1,6 @@
-"""When a cluster may be changed: maintenance windows, and freezes in which nothing begins.
+"""Maintenance windows and change freezes, which restrict when a cluster may be changed.
 
-Times are those of a clock on the wall in `zone`. `pawl.rules.windows` turns them into moments.
+Times are wall-clock times in `zone`. `pawl.rules.windows` converts them to timestamps.
 """
 
 from __future__ import annotations
@@ -11,41 +11,47 @@ import msgspec
 from msgspec import Meta, field
 
 FIRST_DAY = "2024-01-01"
-"""A Monday: where rules begin to count that name no other day."""
+"""Default start date of recurrence rules (a Monday)."""
 
 
 class Window(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Hours in which a run may change the cluster; several add up. Nothing begins that is predicted
-    not to end in them. Without any it may at all times. docs/schedule.md has examples."""
+    """A maintenance window in which a run may change the cluster. Multiple windows are combined.
+    pawl does not start work that it expects to overrun the window. If no windows are defined,
+    changes are allowed at any time. See docs/schedule.md for examples."""
 
     rule: str
-    """When it opens, as an RRULE of RFC 5545 (iCalendar): `FREQ=WEEKLY;BYDAY=SA;BYHOUR=22`."""
+    """When the window opens, as an RFC 5545 (iCalendar) RRULE, such as
+    `FREQ=WEEKLY;BYDAY=SA;BYHOUR=22`."""
     lasts: Annotated[float, Meta(ge=60, le=2_678_400)]
-    """Seconds on the wall clock: 28800 from 22:00 on is 06:00, also in a night of a clock
-    change."""
+    """Length of the window in wall-clock seconds. A window of 28800 that opens at 22:00 closes at
+    06:00, even across a daylight saving time change."""
     zone: str = "UTC"
     """Time zone, such as Europe/Berlin."""
     first: str = FIRST_DAY
-    """Day from which `INTERVAL` counts, for every second Saturday, say."""
+    """Start date from which the rule's `INTERVAL` is counted, for example for every second
+    Saturday."""
 
 
 class Freeze(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A time in which nothing begins, whatever the windows say."""
+    """A change freeze: a period in which pawl starts no changes, even in a maintenance window."""
 
     begin: str = field(name="from")
-    """Its first day (2026-12-18), or a day and a time (2026-12-18 18:00)."""
+    """Start of the freeze, as a date (2026-12-18) or a date and time (2026-12-18 18:00)."""
     until: str
-    """Its last day, or a day and a time."""
+    """End of the freeze, as a date (inclusive) or a date and time."""
     reason: str
-    """Why; whoever waits for its end reads it."""
+    """Reason for the freeze, shown while a run waits for the freeze to end."""
     zone: str = ""
-    """Time zone, such as Europe/Berlin; by default that of the windows, else UTC."""
+    """Time zone, such as Europe/Berlin. Defaults to the time zone of the maintenance windows, or
+    UTC."""
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True):
-    """Windows and freezes together. An empty one never holds anything back.
+    """Maintenance windows and change freezes. An empty schedule allows changes at any time.
 
-    `outer`: the windows of its fleet. Where both have some, it is open when both are."""
+    `outer` holds the fleet's windows. If both the cluster and the fleet define windows, changes are
+    allowed only while both are open.
+    """
 
     windows: tuple[Window, ...] = ()
     outer: tuple[Window, ...] = ()
@@ -53,7 +59,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def zone(self) -> str:
-        """Return the time zone in which people read its times, and that of a freeze which names
-        none: the one that its first entry names."""
+        """Return the first time zone set in the schedule, or UTC.
+
+        This zone is used to display times and for freezes that do not set their own.
+        """
         windows = (w.zone for w in (*self.windows, *self.outer))
         return next(filter(None, (*windows, *(f.zone for f in self.freezes))), "UTC")

@@ -1,4 +1,4 @@
-"""What every section of pawl.yaml is made of."""
+"""The base class and field types shared by all sections of pawl.yaml."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ Seconds = Annotated[float, Meta(ge=0)]
 Port = Annotated[int, Meta(ge=1, le=65535)]
 
 LocalPath = Annotated[str, Meta(extra={"local": "path"})]
-"""A place on the machine that runs pawl; relative ones start at pawl.yaml's directory."""
+"""A path on the system that runs pawl. Relative paths start at the directory of pawl.yaml."""
 LocalFile = Annotated[str, Meta(extra={"local": "file"})]
-"""One that must be a file."""
+"""A local path that must be an existing file."""
 AccessFile = Annotated[str, Meta(extra={"local": "access"})]
-"""One that must be a file where pawl reads or changes the cluster."""
+"""A local file that must exist for commands that connect to the cluster."""
 SecretFile = Annotated[str, Meta(extra={"local": "secret"})]
-"""The same, which only its owner may read."""
+"""A local file that must exist for cluster access and be readable only by its owner."""
 
 
 class Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Refuses unknown keys, so that a misspelt setting is an error."""
+    """Base class for configuration sections. Rejects unknown keys to catch misspelled settings."""

@@ -1,4 +1,4 @@
-"""The section `watch` of pawl.yaml: what `pawl watch` looks for, and whom it tells."""
+"""The `watch` section of pawl.yaml: periodic checks by `pawl watch`, and notifications."""
 
 from __future__ import annotations
 
@@ -10,70 +10,75 @@ from pawl.model.settings.section import LocalFile, LocalPath, Port, Seconds, Sec
 
 
 class NotifierConfig(Section, frozen=True, kw_only=True):
-    """A way to tell an owner. Its secret never stands here: a file (0600) or an environment
-    variable holds the webhook's URL, or the mail server's password.
+    """A notification channel. The webhook URL or SMTP password is never stored in pawl.yaml; it is
+    read from a file (mode 0600) or an environment variable.
 
-    `webhook` posts JSON, `slack` a text in Slack's format, `email` speaks SMTP.
+    `webhook` posts JSON, `slack` posts a message in Slack's format, and `email` sends mail over
+    SMTP.
     """
 
     name: str
-    """What the ownership file calls it."""
+    """Name by which the ownership file refers to this notifier."""
     kind: Literal["webhook", "slack", "email"]
-    """See above."""
+    """Type of the notifier: `webhook`, `slack` or `email`."""
     url_file: LocalPath = ""
-    """File that holds the URL."""
+    """File that contains the webhook URL."""
     url_env: str = ""
-    """Variable that holds it instead."""
+    """Environment variable that contains the webhook URL, as an alternative to `url_file`."""
     server: str = ""
-    """The mail server."""
+    """Host name of the SMTP server."""
     port: Port = 587
-    """Its port."""
+    """Port of the SMTP server."""
     tls: Literal["starttls", "implicit", "none"] = "starttls"
-    """`none` on this machine only."""
+    """TLS mode of the SMTP connection. `none` is allowed only for a server on localhost."""
     ca: LocalPath = ""
-    """CA certificates (PEM) of the server, where they are not the system's."""
+    """Path to the server's CA certificates (PEM). Defaults to the system trust store."""
     user: str = ""
-    """Who logs in there."""
+    """User name for SMTP authentication."""
     password_file: LocalPath = ""
-    """File that holds the password."""
+    """File that contains the SMTP password."""
     password_env: str = ""
-    """Variable that holds it instead."""
+    """Environment variable that contains the SMTP password, as an alternative to
+    `password_file`."""
     sender: str = ""
-    """The From address of its e-mails."""
+    """From address of notification emails."""
     domains: tuple[str, ...] = ()
-    """An owner who is an e-mail address in one of these domains is written to without standing in
-    the ownership file."""
+    """Email domains. An owner whose name is an email address in one of these domains is notified
+    even without an entry in the ownership file."""
     timeout: Seconds = 10.0
-    """Seconds for one delivery."""
+    """Timeout in seconds for delivering one notification."""
 
 
 class ReaderConfig(Section, frozen=True, kw_only=True):
-    """Who is told of runs."""
+    """A recipient of notifications about runs."""
 
     notifier: str
-    """One of `watch.notifiers`."""
+    """Name of a notifier in `watch.notifiers`."""
     to: tuple[str, ...] = ()
-    """Addresses, for e-mail."""
+    """Recipient addresses, for an email notifier."""
 
 
 class WatchConfig(Section, frozen=True, kw_only=True):
-    """What `pawl watch` looks for, how often, and how it tells owners."""
+    """The target version, check interval and notifications of `pawl watch`."""
 
     to: str = ""
-    """The minor that is planned for; the next one when left out."""
+    """Target Kubernetes minor version. Defaults to the next minor version."""
     deadline: str = ""
-    """Day of the planned upgrade, such as 2027-01-31."""
+    """Date of the planned upgrade, such as 2027-01-31."""
     interval: Annotated[float, Meta(ge=60)] = 21_600.0
-    """Seconds between two rounds."""
+    """Seconds between scans of the cluster."""
     owners: LocalFile = ""
-    """The ownership file; docs/inventory.md describes it."""
+    """Path to the ownership file. See docs/inventory.md for its format."""
     waivers: LocalFile = ""
-    """Waivers of what `pawl scan` and `pawl inventory` find; `findings.waivers` when left out."""
+    """File with waivers for findings of `pawl scan` and `pawl inventory`. Defaults to
+    `findings.waivers`."""
     digest_days: Annotated[float, Meta(ge=0)] = 7.0
-    """Days after an owner's last notification until all that is open is sent again; 0 for never."""
+    """Days after an owner's last notification until pawl sends a digest of all open findings. 0
+    disables digests."""
     listen: str = "127.0.0.1:9464"
-    """Where Prometheus metrics are served; empty for nowhere."""
+    """Address and port on which `pawl watch` serves Prometheus metrics. Leave it empty to disable
+    them."""
     notifiers: tuple[NotifierConfig, ...] = ()
-    """Ways to tell people."""
+    """Notification channels."""
     runs: tuple[ReaderConfig, ...] = ()
-    """Who is told that a run waits for an approval, is paused, has failed or is done."""
+    """Recipients to notify when a run needs approval, pauses, fails or completes."""

@@ -14,11 +14,11 @@ import (
 	"time"
 )
 
-// patience is how long one request waits for redis to come back before it fails.
+// patience is how long a request waits for Redis to recover before it fails.
 const patience = 8 * time.Second
 
-// redis speaks as much RESP2 as the backend needs: commands as arrays of bulk strings, replies of
-// the kinds simple string, error, integer and bulk string.
+// redis is a minimal RESP2 client. It sends commands as arrays of bulk strings and parses simple
+// string, error, integer and bulk string replies.
 type redis struct {
 	conn net.Conn
 	in   *bufio.Reader
@@ -67,8 +67,8 @@ func (r *redis) do(args ...string) (string, error) {
 	return "", fmt.Errorf("redis: reply %q is of no known kind", line)
 }
 
-// backendHandler counts requests in redis. Idle connections wait in a small pool; a broken one is
-// thrown away and the command is repeated until patience ends.
+// backendHandler counts requests in Redis. It keeps idle connections in a small pool, discards
+// broken ones, and retries a failed command until the request times out.
 func backendHandler() http.Handler {
 	pool := make(chan *redis, 8)
 	command := func(ctx context.Context, args ...string) (string, error) {

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// pod is what discovery needs of one, as the API writes it.
+// pod holds the fields of a Kubernetes Pod that service discovery needs.
 type pod struct {
 	Metadata struct {
 		Namespace, Name, UID string
@@ -30,9 +30,9 @@ type target struct {
 	Labels  map[string]string `json:"labels"`
 }
 
-// discover keeps a file of the pods that ask to be scraped, for a Prometheus that does not speak to
-// Kubernetes itself (Debian builds it without). It lists, then watches until the connection ends,
-// and begins anew; while the API is away, the last known pods stay.
+// discover maintains a file of pods annotated for scraping, because Debian builds Prometheus
+// without Kubernetes service discovery. It lists and watches pods, and starts over when the
+// connection ends. While the API is unavailable, the file keeps the last known pods.
 func discover(file string) {
 	client, err := apiClient(os.Getenv("CA"), os.Getenv("CERT"), os.Getenv("KEY"))
 	if err != nil {
@@ -121,7 +121,7 @@ func get(client *http.Client, url string, within time.Duration, read func(*json.
 	return read(json.NewDecoder(answer.Body))
 }
 
-// tell replaces the file when there is something new, in one step.
+// tell atomically replaces the targets file if its content has changed.
 func tell(file string, pods map[string]pod) error {
 	targets := []target{}
 	for _, p := range pods {

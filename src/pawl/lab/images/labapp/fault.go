@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// fault is what an experiment has ordered for this pod alone:
+// fault is the failure that a chaos experiment has injected into this pod:
 //
-//	POST /fault?errors=0.05&delay=20ms    this share of requests fails, all of them are later
-//	POST /fault                           none of that any more
+//	POST /fault?errors=0.05&delay=20ms    fail this fraction of requests and delay all of them
+//	POST /fault                           clear the fault
 var fault theFault
 
 type theFault struct {
@@ -43,7 +43,7 @@ func (f *theFault) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	reply(w, http.StatusOK, map[string]any{"errors": errors, "delay": delay.String()})
 }
 
-// befalls delays a request, or answers it with an error in the handler's place.
+// befalls applies the fault to a request and reports whether it has sent an error response.
 func (f *theFault) befalls(w http.ResponseWriter) bool {
 	f.Lock()
 	errors, delay := f.errors, f.delay

@@ -1,5 +1,5 @@
-// One static program for every container of the lab: the pause process, the HTTP application and
-// the backend that keeps its counters in redis. Standard library only.
+// labapp is the static binary for the lab's containers: the pause process, the HTTP application and
+// the backend that stores counters in Redis. It uses only the standard library.
 package main
 
 import (

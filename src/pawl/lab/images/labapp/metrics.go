@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// families is what /metrics tells, in Prometheus' text format (version 0.0.4), with the names that
-// are usual for each. The redis ones are as this pod, a client, sees them.
+// families lists the metrics that /metrics exposes in the Prometheus text format (version 0.0.4),
+// under their conventional names. The Redis metrics are measured on the client side.
 var families = []struct{ name, kind string }{
 	{"http_requests_total", "counter"},
 	{"http_request_duration_seconds", "histogram"},
@@ -100,8 +100,8 @@ func (k *statusKeeper) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return http.NewResponseController(k.ResponseWriter).Hijack()
 }
 
-// measured counts what handler answers, and what the fault does to it. A connection that became
-// a websocket is no request: it may last for hours.
+// measured records metrics for the handler's responses, including injected faults. WebSocket
+// connections are excluded because they can last for hours.
 func measured(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		began := time.Now()

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// mirror serves on :80 what a cluster fetches from outside: the files below directory as they are (a
-// repository of Debian packages), and its images by the reading half of the OCI distribution API.
-// images/blobs/DIGEST holds manifests, configurations and layers; images/tags/NAME/TAG a digest.
+// mirror serves a Debian package repository and a read-only OCI registry from directory on port 80.
+// images/blobs/DIGEST holds manifests, configurations and layers, and images/tags/NAME/TAG holds a
+// digest.
 func mirror(directory string) {
 	files := os.DirFS(directory)
 	http.Handle("/", http.FileServerFS(files))

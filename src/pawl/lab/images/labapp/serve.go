@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// drain is how long the server goes on accepting after SIGTERM: Services learn only some moments
-// later that the pod is leaving. It must stay below the pod's grace period.
+// drain is how long the server keeps accepting connections after SIGTERM, because Service endpoints
+// are updated with a delay. It must be shorter than the pod's grace period.
 func drain() time.Duration {
 	if d, err := time.ParseDuration(os.Getenv("DRAIN")); err == nil {
 		return d
@@ -21,8 +21,8 @@ func drain() time.Duration {
 	return 5 * time.Second
 }
 
-// serve runs handler on :8080 with /healthz (alive), /readyz (not leaving), /echo (a websocket) and
-// /metrics, and ends gracefully.
+// serve runs handler on :8080 with /healthz (liveness), /readyz (readiness), /echo (WebSocket) and
+// /metrics, and shuts down gracefully.
 func serve(handler http.Handler) {
 	var leaving atomic.Bool
 	left := make(chan struct{})
@@ -41,7 +41,7 @@ func serve(handler http.Handler) {
 	handler = measured(handler)
 	mux.Handle("/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if leaving.Load() {
-			// Kept connections must move to another pod while this one still answers.
+			// Move keep-alive connections to another pod while this one is still serving.
 			w.Header().Set("Connection", "close")
 		}
 		handler.ServeHTTP(w, r)
@@ -74,7 +74,7 @@ func reply(w http.ResponseWriter, status int, body map[string]any) {
 	json.NewEncoder(w).Encode(body)
 }
 
-// webHandler is the replicated HTTP application: it says which pod and node answered.
+// webHandler is the replicated HTTP application. Its response names the pod and the node.
 func webHandler() http.Handler {
 	var served atomic.Int64
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

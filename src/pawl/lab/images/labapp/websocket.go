@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// As much of RFC 6455 as an echo needs: text frames that are not fragmented, ping, close.
+// The subset of RFC 6455 that an echo server needs: unfragmented text frames, ping and close.
 const (
 	opText  = 1
 	opClose = 8
@@ -69,9 +69,9 @@ func writeFrame(conn net.Conn, f frame) error {
 	return err
 }
 
-// echo answers every message with itself. When the pod is leaving, each connection is told to go
-// (1001) at a moment of its own within half the drain, so that not all clients come back at once
-// elsewhere, and what they have sent is still answered.
+// echo sends every message back. When the pod terminates, it closes each connection with status
+// 1001 at a random time in the first half of the drain period, so that clients do not all reconnect
+// at once. Messages that were already sent still get a reply.
 func echo(leaving <-chan struct{}) http.Handler {
 	count("websocket_errors_total", 0) // none so far is something to compare with
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
