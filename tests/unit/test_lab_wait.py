@@ -24,5 +24,5 @@ def test_the_last_answer_is_part_of_the_error() -> None:
     def ready() -> bool:
         raise NotReady("no server")
 
-    with pytest.raises(NotReady, match="it is not there after 0 s: no server"):
+    with pytest.raises(NotReady, match="timed out after 0 s waiting for it: no server"):
         wait("it", ready, timeout=0)
