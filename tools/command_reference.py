@@ -1,7 +1,6 @@
-"""docs/commands.md, made from the commands themselves.
+"""Generate docs/commands.md from the CLI definitions.
 
-`make pages` writes it. A test compares the page with this, so no command, option or example is
-added without it.
+`make pages` writes the file, and a test checks that it is up to date.
 """
 
 from __future__ import annotations
@@ -117,7 +116,7 @@ def reference() -> str:
 
 
 def leaves(command: App, path: str) -> Iterator[tuple[str, App]]:
-    """Yield each command at and below `path` that does something itself, with its full name."""
+    """Yield each executable command at or below `path`, with its full name."""
     if command.default_command is not None:
         yield path, command
     for word in command:

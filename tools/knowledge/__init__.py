@@ -1,1 +1,1 @@
-"""Derives pawl's knowledge tables from the releases' own source. See docs/knowledge.md."""
+"""Derive pawl's release data from upstream source code. See docs/release-data.md."""

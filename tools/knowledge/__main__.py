@@ -104,7 +104,8 @@ def _numbers(minors: list[str]) -> list[int]:
 
 
 def built() -> dict[str, bytes]:
-    """File name -> bytes of every shipped table, from the committed extracts alone."""
+    """Build every built-in table from the committed extracts and return the contents by file
+    name."""
     builder = tables.Builder()
     out = {f"{name}.json": tables.encode(rows) for name, rows in builder.build().items()}
     out["sources.json"] = tables.encode(
@@ -115,7 +116,7 @@ def built() -> dict[str, bytes]:
 
 
 def check(minors: list[int]) -> int:
-    """0 when the minors derive again to the committed bytes, and the tables build to theirs."""
+    """Return 0 if regenerating the extracts and tables reproduces the committed files exactly."""
     problems = []
     for n in minors:
         if extract.encode(extract.minor(n)) != extract.path(n).read_bytes():

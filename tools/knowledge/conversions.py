@@ -1,8 +1,8 @@
-"""What changes for an object when only its apiVersion does, by upstream's own conversion.
+"""Find how an object's meaning changes if only its apiVersion is changed.
 
-`conversions/` is a small Go program around the release's scheme: the very functions with which an
-API server sets defaults and converts. It is compiled with the modules of one minor, which takes
-some minutes once (the Go build cache keeps them) and a second after that.
+`conversions/` is a small Go program that calls the same defaulting and conversion functions as the
+API server. It is compiled against the modules of one minor version, which takes several minutes the
+first time and about a second with a warm Go build cache.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ Row = dict[str, Any]
 
 @functools.cache
 def source(minor: int) -> dict[str, str]:
-    """File name -> text of the program for a minor; its go.mod names every module's version."""
+    """Return the Go source files for a minor version by name, with all module versions pinned."""
     upstream = sources.module(KUBERNETES_MODULE, f"v1.{minor}.0")
     groups = sorted(path.parent.name for path in upstream.glob("pkg/apis/*/install"))
     imports = "".join(f'import _ "{KUBERNETES_MODULE}/pkg/apis/{g}/install"\n' for g in groups)
@@ -55,7 +55,7 @@ def source(minor: int) -> dict[str, str]:
 
 @functools.cache
 def program(minor: int) -> Path:
-    """Compile the program for a minor; the name carries the hash of its source."""
+    """Compile the converter for a minor version. The binary's name contains its source hash."""
     files = source(minor)
     digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()[:16]
     place = Path(tempfile.gettempdir()) / f"pawl-conversions-{os.getuid()}-{digest}"
@@ -73,7 +73,8 @@ def program(minor: int) -> Path:
 
 
 def ask(minor: int, *words: str) -> Iterator[Row]:
-    """The program's lines for its mode and pairs "OLD=NEW" of group/version/Kind."""
+    """Run the converter in a mode on "OLD=NEW" pairs of group/version/Kind and return its
+    output."""
 
     def answer() -> str:
         api = sources.module("k8s.io/api", f"v0.{minor}.0")
@@ -84,7 +85,7 @@ def ask(minor: int, *words: str) -> Iterator[Row]:
 
 
 def pairs(apis: Iterable[Row]) -> list[str]:
-    """Each API with every one that is the best to take its place at some minor."""
+    """Pair each API with every API that is its preferred replacement in some minor version."""
     found = set()
     for row in apis:
         old = f"{row['group']}/{row['version']}/{row['kind']}"
@@ -103,8 +104,10 @@ def _served(candidate: Row, minor: int) -> bool:
 
 
 def differences(minor: int, wanted: list[str]) -> dict[str, Row]:
-    """Pair -> the minor whose functions were asked, and the fields for which its versions differ
-    (None: for a reason that was not found). Pairs that the minor does not hold are left out."""
+    """Return, for each API pair, the minor version tested and the fields that differ.
+
+    None marks a difference with an unknown cause. Pairs that the minor version lacks are omitted.
+    """
     return {
         f"{row['from']}={row['to']}": {"minor": minor, "differences": row["differences"]}
         for row in ask(minor, "differences", *wanted)
@@ -112,7 +115,7 @@ def differences(minor: int, wanted: list[str]) -> dict[str, Row]:
 
 
 def derive(apis: Iterable[Row]) -> dict[str, Row]:
-    """Every pair, by the newest minor that holds both versions."""
+    """Compare every API pair, using the newest minor version that contains both API versions."""
     wanted, found = pairs(apis), {}
     for minor in reversed(SCHEMES):
         found |= differences(minor, [pair for pair in wanted if pair not in found])
@@ -120,14 +123,14 @@ def derive(apis: Iterable[Row]) -> dict[str, Row]:
 
 
 def objects(known: dict[str, Row], count: int) -> Iterator[Row]:
-    """Random objects of every pair, each with what upstream makes of it: see `objects.go`."""
+    """Generate random objects for each API pair, with their upstream conversions (`objects.go`)."""
     for minor in SCHEMES:
         held = [pair for pair, row in known.items() if row["minor"] == minor]
         yield from ask(minor, "objects", str(count), *held)
 
 
 def corpus(known: dict[str, Row]) -> bytes:
-    """The bytes of the corpus: an object a line."""
+    """Return the conversion test corpus, with one object per line."""
     return "".join(f"{json.dumps(o)}\n" for o in objects(known, OBJECTS)).encode()
 
 

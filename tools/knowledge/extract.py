@@ -1,7 +1,7 @@
-"""One minor's facts, as its own source states them: an extract. Nothing is compared or judged here.
+"""Extract facts about one Kubernetes minor version from its source code.
 
-An extract is committed, so that tables can be built without network, and so that deriving it again
-must give the same bytes.
+Extracts are committed, so that the tables can be built offline and a new extraction can be compared
+with them byte for byte.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _KERNEL = re.compile(r'^const (\w+)KernelVersion = "([\d.]+)"', re.M)
 
 
 def minor(number: int) -> dict[str, Any]:
-    """The extract of 1.`number`."""
+    """Return the extract for Kubernetes 1.`number`."""
     roots = sources.kubernetes(number)
     dirs = sources.directories(number)
     kubernetes = dirs["k8s.io/kubernetes"]
@@ -77,8 +77,10 @@ def _served(answer: dict[str, list[dict[str, str]]]) -> dict[str, list[str]]:
 
 
 def lifecycle(dirs: dict[str, Path]) -> dict[str, dict[str, str]]:
-    """The APILifecycle functions: "group/version/Kind" -> introduced, deprecated, removed,
-    replacement. Lists are left out: they follow their kind."""
+    """Return the APILifecycle data (introduced, deprecated, removed, replacement) of each kind.
+
+    Keys are "group/version/Kind". List kinds are omitted, because they follow their item kind.
+    """
     out: dict[str, dict[str, str]] = {}
     for name in dirs.keys() & {*_API_MODULES, "k8s.io/apiextensions-apiserver"}:
         for file in sorted(dirs[name].glob("**/*lifecycle*.go")):
@@ -94,8 +96,10 @@ def lifecycle(dirs: dict[str, Path]) -> dict[str, dict[str, str]]:
 
 
 def _gates(rows: list[dict[str, Any]], number: int) -> dict[str, dict[str, Any]]:
-    """Gate -> package and the stages known at this minor ("" is the version of an old-style gate,
-    which has only the stage of its own release)."""
+    """Return the package and the stages of each feature gate in this minor version.
+
+    An unversioned gate has only its current stage, with "" as the version.
+    """
     out: dict[str, dict[str, Any]] = {}
     for row in rows:
         stages = [
@@ -117,7 +121,7 @@ def _minor_of(version: str) -> int:
 
 
 def listed_gates(kubernetes: Path) -> list[str]:
-    """Names in the project's own reference list (from 1.31), as a second derivation."""
+    """Return the feature gates in upstream's reference list (since 1.31), as a cross-check."""
     for place in (
         "test/compatibility_lifecycle/reference/versioned_feature_list.yaml",
         "test/featuregates_linter/test_data/versioned_feature_list.yaml",
@@ -132,8 +136,10 @@ def listed_gates(kubernetes: Path) -> list[str]:
 
 
 def configuration_packages(dirs: dict[str, Path]) -> list[str]:
-    """Packages with versioned configuration kinds: everything that registers types in a directory
-    named after a version, but the served APIs themselves."""
+    """Return the packages that define versioned configuration kinds.
+
+    These are all version directories that register types, except those of the served APIs.
+    """
     out = []
     for name, directory in dirs.items():
         if name in (*_API_MODULES, "k8s.io/apimachinery"):
@@ -178,7 +184,7 @@ def clouds(kubernetes: Path) -> list[str]:
 
 
 def etcd(kubernetes: Path) -> dict[str, str]:
-    """What kubeadm and the build of this minor say about etcd."""
+    """Return the etcd versions that kubeadm and the build of this minor version specify."""
     out = {}
     constants = kubernetes / "cmd/kubeadm/app/constants/constants.go"
     text = constants.read_text() if constants.exists() else ""

@@ -1,4 +1,4 @@
-"""Runs the source reader of `goread/` (standard library only, built once into a scratch place)."""
+"""Build and run the Go source analyzer in `goread/`, which needs only the standard library."""
 
 from __future__ import annotations
 
@@ -61,13 +61,13 @@ GATES = {
 
 
 def source() -> dict[str, str]:
-    """File name -> text of the reader."""
+    """Return the analyzer's Go source files by name."""
     return {path.name: path.read_text() for path in sorted(HERE.glob("*.go"))}
 
 
 @functools.cache
 def program() -> Path:
-    """Build the reader; the file's name carries the hash of its source, so it is built once."""
+    """Build the analyzer. The binary is cached under the hash of its source."""
     digest = hashlib.sha256(json.dumps(source()).encode()).hexdigest()
     place = Path(tempfile.gettempdir()) / f"pawl-goread-{os.getuid()}-{digest[:16]}"
     if not place.exists():
@@ -81,8 +81,10 @@ def program() -> Path:
 
 
 def read(roots: dict[str, Path], verb: str, *args: str) -> Any:
-    """Return the reader's answer. `roots`: import path prefix -> directory in the module cache,
-    whose name ends with the module's version."""
+    """Run the analyzer and return its result.
+
+    `roots` maps import path prefixes to module cache directories, whose names end with the version.
+    """
     question = [verb, *args]
 
     def ask() -> str:

@@ -1,7 +1,7 @@
-"""Fields of every definition over all minors, in one file instead of one a minor.
+"""Store the OpenAPI fields of all minor versions in a single file.
 
-`extracts/schemas.json`: definition -> field -> [[type, first minor, last minor], …]. What stands
-at one minor can be read back exactly (`at`), so deriving a minor again can be compared with it.
+`extracts/schemas.json` maps definition -> field -> [[type, first minor, last minor], …]. `at`
+reconstructs the exact schema of one minor version, for comparison with a new extraction.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
-"""Answers of the programs that read a release's source, kept in pawl's cache.
+"""Cache the results of the Go source analyzers in pawl's cache directory.
 
-The source of a module version never changes. So an answer is kept under the hash of all that makes
-it: the program's own source, the version of Go, the module versions, and the question. When one of
-them is another, the program is built and asked again.
+The source of a module version never changes, so each result is keyed by a hash of its inputs: the
+analyzer's source, the Go version, the module versions and the query.
 """
 
 from __future__ import annotations
@@ -20,14 +19,14 @@ from . import sources
 
 @functools.cache
 def toolchain() -> str:
-    """Return the version of Go, which brings the packages that read source."""
+    """Return the Go version, which determines the parser packages that the analyzers use."""
     return sources.go("version").strip()
 
 
 def kept(
     made_of: object, answer: Callable[[], str], *, cache: Path | None = None, go: str = ""
 ) -> str:
-    """Return what `answer` gives, or what it gave when all of `made_of` (JSON) was the same."""
+    """Return the cached result for the JSON key `made_of`, calling `answer` on a cache miss."""
     digest = hashlib.sha256(json.dumps([go or toolchain(), made_of]).encode()).hexdigest()
     place = (cache or cache_home() / "derived") / f"{digest}.json"
     if not place.exists():

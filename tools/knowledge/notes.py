@@ -20,7 +20,7 @@ from .releases import FIRST
 
 
 def table() -> dict[str, Any]:
-    """{"until": minor -> its newest release that was read, "notes": rows}."""
+    """Return the release notes ("notes") and the newest release read for each minor ("until")."""
     files = {minor: file for minor, file in sources.changelogs().items() if minor >= FIRST}
     where = {minor: origin for minor, (origin, _) in files.items()}
     texts = {minor: text for minor, (_, text) in files.items()}

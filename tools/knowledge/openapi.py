@@ -1,4 +1,4 @@
-"""What a release's own OpenAPI document says: kinds, how they are served, and their fields."""
+"""Read the kinds, resources and fields from a release's OpenAPI document."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ def gvk(entry: dict[str, str]) -> str:
 
 
 def kinds(document: Document) -> dict[str, dict[str, Any]]:
-    """ "group/version/Kind" -> resource and what it is: an object, a review or a subresource.
+    """Return the resource and category (object, review or subresource) of each kind.
 
-    A review is created and never stored (POST alone); a subresource type appears only below
-    another resource, also of another group (policy/v1 Eviction stands below v1 pods).
+    A review supports only POST and is never stored. A subresource type appears only under another
+    resource, possibly of another group (policy/v1 Eviction is under v1 pods).
     """
     found: dict[str, dict[str, Any]] = {}
     for path, operations in document["paths"].items():
@@ -128,9 +128,11 @@ def paths_to(schema: Schema, root: str, field: tuple[str, str]) -> Iterator[str]
 
 
 def differences(schema: Schema, old: str, later: Schema, new: str, limit: int = 40) -> list[str]:
-    """What a manifest of `old` may hold that `new` refuses: fields gone, of another type, or newly
-    required. `schema` holds `old`, `later` holds `new`. Status is the
-    controller's and is left out. Sorted; [] means the version is enough."""
+    """Return the sorted schema changes that can make a manifest of `old` invalid for `new`.
+
+    These are removed, retyped and newly required fields. `schema` contains `old`, and `later`
+    contains `new`. Status is ignored. An empty list means that changing the apiVersion is enough.
+    """
     out: list[str] = []
 
     def walk(a: str, b: str, prefix: str, seen: frozenset[tuple[str, str]]) -> None:

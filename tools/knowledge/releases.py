@@ -1,11 +1,11 @@
-"""Release dates, patches and end of life, from module timestamps and the CHANGELOG files.
+"""Derive release dates, patches and end-of-life dates from Go modules and CHANGELOG files.
 
-What a module's timestamp gives is the day of the release commit; where a release was published days
-later, the day of its announcement counts. Patches are the union of two lists, each incomplete
-alone: the module versions served, and the headings of the CHANGELOG files in the newest source. End
-of life is the project's published rule, and marked as derived: from 1.19 a minor has 12 months of
-support and 2 of maintenance, ending on the 28th of the month (the rule gives the published date for
-every minor from 1.19 to 1.33). Before, it ended with its last patch.
+A module's timestamp is the date of the release commit. If a release was published days later, the
+announcement date is used. Patches are the union of the published module versions and the CHANGELOG
+headings, because each list is incomplete. End of life follows the project's published rule and is
+marked as derived: since 1.19, a minor version has 12 months of support and 2 of maintenance, ending
+on the 28th of the month. This matches the published dates for 1.19 to 1.33. Support for older
+versions ended with their last patch.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ ANNOUNCED = {
 
 
 def months_after(day: str, months: int) -> str:
-    """The 28th of the month that lies `months` after a day "2026-08-19"."""
+    """Return the 28th of the month that is `months` after a date such as "2026-08-19"."""
     year, month, _ = (int(part) for part in day.split("-"))
     month += months
     return f"{year + (month - 1) // 12:04d}-{(month - 1) % 12 + 1:02d}-28"
 
 
 def patches() -> dict[int, dict[int, str]]:
-    """minor -> patch -> where it is known from."""
+    """Return the patch releases of each minor version, with the source that lists each one."""
     found: dict[int, dict[int, str]] = {}
     for name in ("kubernetes", "api", "client-go"):
         for version in sources.versions(f"k8s.io/{name}"):

@@ -1,9 +1,9 @@
-"""What a release can read out of etcd: every group, version and kind that its API server's scheme
-knows. A version leaves the scheme later than it leaves the API, or with it.
+"""Find the group/version/kinds that each release's API server can decode from etcd.
 
-`extracts/scheme.json`: "group/version/Kind" -> [[first minor, last minor], …]. Read from the
-packages that install a group (`pkg/apis/GROUP/install`), the versions that they add, and the types
-that each of these registers; lists and options, which are never stored, are left out.
+An API version can remain in the scheme after it is no longer served. `extracts/scheme.json` maps
+"group/version/Kind" -> [[first minor, last minor], …]. The data comes from the types registered for
+each version in `pkg/apis/GROUP/install`. List and option types are omitted, because they are never
+stored.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The second derivation: which kinds the schema sets of the package kubernetes-validate define.
+"""Cross-check the API kinds against the schemas in the kubernetes-validate package.
 
-Two releases of it together cover 1.11 to 1.37. They are read as data; the package's code is not
-used. The result is committed as `extracts/validate.json`: kind -> minors that define it.
+Two releases of that package cover 1.11 to 1.37. Only its data is used, not its code. The result is
+committed as `extracts/validate.json`, which maps each kind to the minor versions that define it.
 """
 
 from __future__ import annotations

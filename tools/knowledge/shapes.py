@@ -1,8 +1,8 @@
-"""What the schemas of two versions of an API tell, and upstream's functions cannot.
+"""Find schema differences between two API versions that conversion tests cannot detect.
 
-Those are tried with the fields of the old version alone. So they miss a field that only the new one
-has, which the old one drops and the new one obeys, and one of the old version that its conversion
-never reads, which strict validation of the new one refuses.
+Conversion tests use only the fields of the old version. They miss fields that exist only in the new
+version, and old fields that the conversion ignores but strict validation of the new version
+rejects.
 """
 
 from __future__ import annotations

@@ -63,9 +63,9 @@ def go(*args: str) -> str:
 
 @functools.cache
 def module(name: str, version: str) -> Path:
-    """The directory of a module's source, downloaded when it is not there.
+    """Return the directory of a Go module's source, downloading it if necessary.
 
-    Raises LookupError with the go command's own words when it cannot be had.
+    Raises LookupError with the go command's error output if the module is unavailable.
     """
     answer = json.loads(go("mod", "download", "-json", f"{name}@{version}"))
     if "Zip" in answer and "requires go >=" in answer.get("Error", ""):
@@ -86,7 +86,7 @@ def versions(name: str) -> tuple[str, ...]:
 
 @functools.cache
 def kubernetes(minor: int) -> dict[str, tuple[str, Path]]:
-    """Import path prefix -> (version, directory) of everything that makes up a minor."""
+    """Return the version and directory of each module of a minor version, by import path prefix."""
     tag = NEWEST_TAG if minor == LAST_MINOR else f"v1.{minor}.0"
     found = {"k8s.io/kubernetes": (tag, module("k8s.io/kubernetes", tag))}
     for name in STAGING:
@@ -126,7 +126,7 @@ def changelogs() -> dict[int, tuple[str, str]]:
 
 
 def directories(minor: int) -> dict[str, Path]:
-    """Import path prefix -> directory of everything that makes up a minor."""
+    """Return the directory of each module of a minor version, by import path prefix."""
     return {path: directory for path, (_, directory) in kubernetes(minor).items()}
 
 

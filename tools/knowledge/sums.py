@@ -1,9 +1,9 @@
-"""The checksums of releases, from other places than where the releases lie.
+"""Collect release checksums from sources that are independent of the download sites.
 
-Kubernetes: SHA-256 of single binaries out of kops' asset data, and for releases that it does not
-hold SHA-512 of the server archive out of the CHANGELOG files. Both are read from Go modules, which
-Go's checksum database vouches for. `curated/sums.json` holds what no module has: etcd's archives
-and the newest minor.
+For Kubernetes, SHA-256 checksums of binaries come from the kops asset data. Releases that kops
+lacks use the SHA-512 of the server archive from the CHANGELOG files. Both are read from Go modules,
+which Go's checksum database authenticates. `curated/sums.json` adds etcd's archives and the newest
+minor version, which no module covers.
 """
 
 from __future__ import annotations

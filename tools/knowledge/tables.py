@@ -1,8 +1,8 @@
-"""From extracts to the shipped tables: compares minors, judges nothing that it cannot derive.
+"""Build the release data tables by comparing the extracts of all minor versions.
 
-Where two derivations disagree (a lifecycle tag against what the release serves, the release's own
-list of gates against its source, a second set of schemas) the release's behaviour is taken and the
-disagreement becomes a row of `disagreements.json`: reported, never merged silently.
+If two sources disagree (a lifecycle tag and the served APIs, upstream's feature gate list and the
+source, or two schema sets), the release's actual behavior wins and the conflict is recorded in
+`disagreements.json`.
 """
 
 from __future__ import annotations
@@ -150,7 +150,7 @@ class Builder:
         }
 
     def _tags(self, kind: str) -> tuple[int | None, dict[str, str]]:
-        """The newest lifecycle tags of a kind: dates were moved later more than once."""
+        """Return a kind's newest lifecycle tags, because upstream has postponed some dates."""
         for n in reversed(MINORS):
             if kind in self.facts[n]["lifecycle"]:
                 return n, self.facts[n]["lifecycle"][kind]
@@ -217,7 +217,7 @@ class Builder:
         } | ({"by_hand": True} if behaviour.get("by_hand") else {})
 
     def _unreadable(self, kind: str) -> int | None:
-        """The first minor whose scheme lacks the version: what is stored in it cannot be read."""
+        """Return the first minor version that cannot decode objects stored in this API version."""
         spans = self.scheme.get(kind)
         return spans[-1][1] + 1 if spans and spans[-1][1] < LAST_MINOR else None
 
@@ -226,9 +226,11 @@ class Builder:
         return next((row for row in curated if row["kind"] == kind), {})
 
     def _candidates(self, kind: str) -> list[Row]:
-        """Every API that could take a kind's place, best first: stable before beta, new before
-        old. `from`/`until` bound the minors that serve it by default, so that a chain of
-        replacements that were themselves removed resolves at any target."""
+        """Return the possible replacements for a kind: stable before beta, and newer before older.
+
+        `from` and `until` bound the minor versions that serve each by default, so that a chain of
+        removed replacements resolves for any target.
+        """
         group, version, name = kind.split("/")
         wanted = {k for k in self._life if k.split("/")[0] == group and k.split("/")[2] == name}
         step, hops = kind, 0
@@ -287,7 +289,7 @@ class Builder:
         return None
 
     def conversions(self) -> list[Row]:
-        """The pairs of which every difference is known."""
+        """Return the API pairs for which all differences are known."""
         rows = []
         for pair, found in conversions.load().items():
             old, _, new = pair.partition("=")
@@ -305,8 +307,10 @@ class Builder:
         return rows
 
     def _by_schemas(self, old: str, new: str, tried: list[Row]) -> Iterator[Row]:
-        """Complete the differences that were tried by the schemas of the old version's last minor,
-        and of the new one's nearest."""
+        """Add schema differences to those found by conversion tests.
+
+        Compares the last minor version with the old API and the nearest one with the new API.
+        """
         last, root = max((n, d) for n in MINORS if (d := self.definition(old, n)))
         _, near, other = min(
             (abs(n - last), n, d) for n in MINORS if (d := self.definition(new, n))
@@ -454,8 +458,10 @@ class Builder:
         return rows
 
     def _last_everywhere(self, name: str, there: list[int]) -> int:
-        """The last minor at which every component that had a gate takes it: what kubeadm or the
-        shared part of the controller managers keeps longer, a kubelet refuses."""
+        """Return the last minor version in which all components that had a feature gate accept it.
+
+        kubeadm or the controller managers may keep a gate that the kubelet already rejects.
+        """
         packages = {n: set(self.facts[n]["gates"][name]["packages"]) for n in there}
         last = max((n for n in there if packages[n] - LIMITED), default=there[-1])
         if last < there[-1]:
@@ -594,7 +600,7 @@ class Builder:
         return rows
 
     def _switched_off(self, plugin: str) -> Row:
-        """What the gate of a plugin says of its end, where it has one."""
+        """Return the end-of-life information from a plugin's feature gate, if it has one."""
         gate = SWITCHED.get(plugin, "")
         stages = {n: g["stages"][-1] for n in MINORS if (g := self.facts[n]["gates"].get(gate))}
         off = [n for n, (_, _, on, _) in stages.items() if not on]
@@ -639,7 +645,7 @@ class Builder:
 
 
 def _by_value(old: str, to: str) -> list[Row]:
-    """Return the differences of a pair that one value brings about, which no sample would hit."""
+    """Return the differences of an API pair that depend on one value, which sampling would miss."""
     return [
         {"path": row["path"], "when": "value", "value": row["value"], "why": row["why"]}
         for row in json.loads((CURATED / "values.json").read_bytes())
@@ -667,8 +673,11 @@ def words(camel: str) -> str:
 
 
 def components_of(packages: set[str]) -> list[str]:
-    """Who accepts a gate, by the package that registers it. The components share one gate registry
-    and all link the common feature packages (checked against the binaries of the newest minors)."""
+    """Return the components that accept a feature gate, based on the package that registers it.
+
+    The components share one registry and all link the common feature packages (verified against the
+    binaries of the newest minor versions).
+    """
     if packages == {"kubeadm"}:
         return ["kubeadm"]
     if packages == {"controller-manager"}:
@@ -683,6 +692,6 @@ def extract_etcd(line: str) -> dict[str, Any]:
 
 
 def encode(rows: list[Row]) -> bytes:
-    """One row a line: small, and its history in git is readable."""
+    """Encode a table with one row per line, so that Git diffs are readable."""
     lines = (json.dumps(row, ensure_ascii=False, separators=(",", ":")) for row in rows)
     return ("[\n" + ",\n".join(lines) + "\n]\n").encode()
