@@ -1,4 +1,4 @@
-"""The `AddOns` port: the Kubernetes API, and commands on this machine."""
+"""Implements the `AddOns` port with the Kubernetes API and local install commands."""
 
 from __future__ import annotations
 
@@ -18,10 +18,11 @@ from pawl.model.settings.add_ons import AddOnConfig, with_version
 
 
 class LiveAddOns:
-    """`AddOns` of a real cluster. Commands run in `directory`, and reach it by `kubeconfig`.
+    """Reads and upgrades the add-ons of a live cluster.
 
-    What the last one printed is kept in `log`, for its owner alone to read, and goes into no
-    message: kubectl and Helm quote the objects that they fail on, Secrets too.
+    Install commands run in `directory`, with KUBECONFIG set to `kubeconfig`. The output of the last
+    command is written to `log`, which only its owner can read. The output is never included in
+    messages, because kubectl and Helm print the objects that they fail on, including Secrets.
     """
 
     def __init__(self, client: KubeClient, *, directory: Path, kubeconfig: Path, log: Path) -> None:
@@ -34,26 +35,29 @@ class LiveAddOns:
         return as_add_on(kind, found) if found else None
 
     async def set_images(self, workload: str, images: Images) -> None:
-        """Patch in the whole list of containers as it was read: a merge patch replaces lists."""
-        path, wanted = object_path(*workload.split("/")), dict(images)
-        read = await self._client.get(path, dict[str, Any])
+        """Set the container images of a workload.
+
+        The patch contains the complete container list, because a merge patch replaces lists.
+        """
+        path, image_by_container = object_path(*workload.split("/")), dict(images)
+        current = await self._client.get(path, dict[str, Any])
         containers = [
-            {**c, "image": wanted.get(c["name"], c["image"])}
-            for c in read["spec"]["template"]["spec"]["containers"]
+            {**c, "image": image_by_container.get(c["name"], c["image"])}
+            for c in current["spec"]["template"]["spec"]["containers"]
         ]
         body = {
-            "metadata": {"resourceVersion": read["metadata"]["resourceVersion"]},
+            "metadata": {"resourceVersion": current["metadata"]["resourceVersion"]},
             "spec": {"template": {"spec": {"containers": containers}}},
         }
         if not await self._client.done("PATCH", path, body, 409, patch=True):
             raise Temporary(f"{workload} has changed since it was read.", delay=1.0)
 
     async def install(self, add_on: AddOnConfig, version: str, *, dry_run: bool = False) -> None:
-        words = (*with_version(add_on.install, version), *(add_on.dry_run if dry_run else ()))
-        ended = await commands.run(words, self._directory, self._environment, add_on.timeout)
-        write_atomic(self._log, f"$ {shlex.join(words)}\n{ended.output}\n".encode())
-        if ended.code != 0:
-            why = ended.trouble or f"it ended with {ended.code}"
+        argv = (*with_version(add_on.install, version), *(add_on.dry_run if dry_run else ()))
+        result = await commands.run(argv, self._directory, self._environment, add_on.timeout)
+        write_atomic(self._log, f"$ {shlex.join(argv)}\n{result.output}\n".encode())
+        if result.code != 0:
+            reason = result.trouble or f"it exited with status {result.code}"
             raise StepFailed(
-                f"`{shlex.join(words)}` did not succeed: {why}. What it said is in {self._log}."
+                f"`{shlex.join(argv)}` failed: {reason}. Its output is in {self._log}."
             )

@@ -1,5 +1,7 @@
-"""Answers of servers and hosts, read no further than a limit: whoever talks without end fills no
-memory of this machine, and whoever sends a byte now and then is given up."""
+"""Reads responses from servers and hosts with limits on size and transfer rate.
+
+An endless response cannot exhaust the runner's memory, and a very slow response times out.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +16,19 @@ from pawl.adapters.call_log import CHANGE, POLL, READ, logged
 from pawl.model.errors import Unreachable
 
 MOST = 512 << 20
-"""Bytes of an HTTP answer, unpacked: a page of 500 objects of the Kubernetes API, 1 MB each."""
+"""Maximum size of a decompressed HTTP body: a Kubernetes list page of 500 objects of 1 MB each."""
 LONGEST = 64 << 20
-"""Bytes of a line. An object has some 3 MB at most, an audit record that holds a list more."""
+"""Maximum size of a line. Objects have up to about 3 MB; audit records with a list are larger."""
 SLOWEST = 16 << 10
-"""Bytes a second, unpacked, at which an answer may go on beyond its deadline: an eighth of a link
-of 1 Mbit/s, since several lists are read at once."""
+"""Minimum rate, after decompression, at which a response may continue past its timeout.
+
+This is an eighth of a 1 Mbit/s link, because several lists are read concurrently.
+"""
 BEFORE = 60.0
-"""Seconds for what comes before a request is sent and has deadlines of its own: a credential
-plugin (30 s), a port forwarded by SSH, the connection."""
+"""Time allowed for the setup before a request is sent.
+
+The setup has its own timeouts: a credential plugin (30 s), SSH port forwarding, and connecting.
+"""
 READ_ONLY_POSTS = (
     "/v3/kv/range",
     "/v3/cluster/member/list",
@@ -43,7 +49,10 @@ async def whole(
     most: int = MOST,
     **asked: Any,
 ) -> httpx2.Response:
-    """Send a request and return its answer as `read` does; `asked` goes to the client as it is."""
+    """Send an HTTP request and return the complete response, within the limits of `read`.
+
+    Additional keyword arguments are passed to the HTTP client unchanged.
+    """
     async with begin(client, method, url, seconds, **asked) as response:
         return await read(response, seconds, most=most)
 
@@ -58,8 +67,12 @@ async def begin(
     before: float = BEFORE,
     **asked: Any,
 ) -> AsyncIterator[httpx2.Response]:
-    """Send a request and yield its answer with the body unread. Raises ReadTimeout unless all
-    headers have come after `before` and `seconds`: the client's own timeout is for each piece."""
+    """Send an HTTP request and yield the response before its body is read.
+
+    Raises:
+        httpx2.ReadTimeout: The headers did not arrive within `before` + `seconds`. The HTTP
+            client's own timeout applies only to each individual read.
+    """
     async with AsyncExitStack() as stack:
         with logged("http", f"{method} {url}", _log_level(method, url)) as call:
             try:
@@ -81,52 +94,68 @@ def _log_level(method: str, url: str) -> int:
 
 
 async def paced(response: httpx2.Response, seconds: float) -> AsyncIterator[bytes]:
-    """Yield the pieces of a body. Raises Unreachable once it is `seconds` behind `SLOWEST`.
+    """Yield the chunks of a response body, and enforce a minimum transfer rate.
 
-    What came faster earns no time for later, and the caller's time between pieces is not counted.
+    A fast transfer earns no credit for later, and the time that the caller spends between chunks is
+    not counted.
+
+    Raises:
+        Unreachable: The transfer has fallen `seconds` behind the rate `SLOWEST`.
     """
-    pieces, left = response.aiter_bytes(), seconds
+    chunks, left = response.aiter_bytes(), seconds
     while True:
         with anyio.move_on_after(left) as scope:
-            piece = await anext(pieces, None)
+            chunk = await anext(chunks, None)
         if scope.cancelled_caught:
-            raise Unreachable(f"{response.url} answers too slowly: under {SLOWEST >> 10} KB/s")
-        if piece is None:
+            raise Unreachable(
+                f"the response from {response.url} is too slow: under {SLOWEST >> 10} KB/s"
+            )
+        if chunk is None:
             return
         rest = max(0.0, scope.deadline - anyio.current_time())  # this process may have stalled
-        left = min(seconds, rest + len(piece) / SLOWEST)
-        yield piece
+        left = min(seconds, rest + len(chunk) / SLOWEST)
+        yield chunk
 
 
 async def read(response: httpx2.Response, seconds: float, *, most: int = MOST) -> httpx2.Response:
-    """Return an answer that has begun with its whole body. Raises Unreachable for one of more than
-    `most` bytes or one that is too slow for `paced`, and the client's own errors."""
-    pieces, size = list[bytes](), 0
-    async for piece in paced(response, seconds):
-        pieces.append(piece)
-        size += len(piece)
+    """Read the body of a streaming response and return the complete response.
+
+    Errors of the HTTP client are propagated.
+
+    Raises:
+        Unreachable: The body exceeds `most` bytes, or arrives more slowly than `paced` allows.
+    """
+    chunks, size = list[bytes](), 0
+    async for chunk in paced(response, seconds):
+        chunks.append(chunk)
+        size += len(chunk)
         if size > most:
-            raise Unreachable(f"{response.url} does not stop answering: over {most >> 20} MB came")
+            raise Unreachable(
+                f"the response from {response.url} is too large: over {most >> 20} MB"
+            )
     headers = response.headers.copy()
-    headers.pop("content-encoding", None)  # it is unpacked
-    return httpx2.Response(response.status_code, headers=headers, content=b"".join(pieces))
+    headers.pop("content-encoding", None)  # the body is already decompressed
+    return httpx2.Response(response.status_code, headers=headers, content=b"".join(chunks))
 
 
 class Lines:
-    """Cuts what comes in pieces into lines. `rest` is what has come of the last one."""
+    """Splits a stream of chunks into lines. `rest` holds the incomplete last line."""
 
     def __init__(self, who: str, longest: int = LONGEST) -> None:
         self.rest = bytearray()
         self._who, self._longest = who, longest
 
     def of(self, piece: bytes) -> list[bytes]:
-        """Return the lines that end in this piece. Raises Unreachable, which names `who` sends
-        them, for one of more than `longest` bytes."""
+        """Return the lines that this chunk completes.
+
+        Raises:
+            Unreachable: A line exceeds the size limit.
+        """
         head, end, tail = piece.rpartition(b"\n")
         lines = bytes(self.rest + head).split(b"\n") if end else []
         if end:
             self.rest.clear()
         self.rest += tail
         if len(self.rest) > self._longest:
-            raise Unreachable(f"{self._who} sends a line of over {self._longest >> 20} MB")
+            raise Unreachable(f"{self._who} sent a line of over {self._longest >> 20} MB")
         return lines

@@ -28,7 +28,7 @@ READ = logging.DEBUG
 POLL = 5
 """Level of a successful API read. A run makes dozens per second, so only `-vv` shows them."""
 MAX_READ_LENGTH = 240
-"""Characters logged of a read-only command, which a run repeats several times per second."""
+"""Maximum logged length of a read-only command, which a run repeats several times per second."""
 MAX_STDERR_LENGTH = 500
 
 

@@ -1,4 +1,4 @@
-"""The machine's own time."""
+"""Implements the `Clock` port with the system time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import anyio
 
 
 class SystemClock:
-    """`Clock` over the wall clock; sleeping is cancellable."""
+    """The system's wall clock. Sleeping can be canceled."""
 
     def now(self) -> float:
         return time.time()

@@ -1,22 +1,23 @@
-"""Running a program that can change nothing here and reach nobody.
+"""Runs a binary in a sandbox without network access and with one writable directory.
 
-    python -I -S confine.py PLACE PROGRAM ARGUMENT...
+    python -I -S confine.py DIRECTORY BINARY ARGUMENT...
 
-becomes PROGRAM, which may read and write below PLACE (its working directory, which must lie open to
-it), read the system's libraries, and nothing else: no other file, no socket of any family, no other
-program. Started by root, it goes on as `nobody`.
+This command executes BINARY, which can read and write below DIRECTORY (its working directory, which
+must be accessible to it) and read the system libraries. It cannot open other files, create sockets
+of any family, or run other binaries. If root starts it, it runs as `nobody`.
 
-    Landlock (Linux 5.13)    which files; needs no privilege, holds for root too
-    seccomp                  no socket(2): neither the network nor a daemon's socket on this machine
-    limits                   processor time, memory, size of what it writes
+- Landlock (Linux 5.13) restricts file access. It needs no privileges and also applies to root.
+- seccomp blocks socket(2), and so both the network and the sockets of local daemons.
+- Resource limits restrict CPU time, memory and file size.
 
-Both are open to an ordinary account, and in containers: the default profiles of Docker (moby 43199)
-and Podman (containers/common 1081) allow Landlock's calls. User namespaces, and with them
-bubblewrap, are not: Ubuntu 24.04 and those profiles refuse them; systemd's sandbox needs root.
-Where Landlock is not to be had, `why_not` says so, and the program must not be run.
+Landlock and seccomp are available to unprivileged users and in containers: the default profiles of
+Docker (moby 43199) and Podman (containers/common 1081) allow the Landlock system calls. User
+namespaces, and therefore bubblewrap, are blocked by those profiles and by Ubuntu 24.04, and
+systemd's sandbox requires root. If Landlock is unavailable, `why_not` returns the reason, and the
+binary must not be run.
 
-This file is run as a script of its own, so that nothing happens between fork and exec in a process
-with threads; it imports the standard library alone.
+This file runs as a standalone script, so that no code runs between fork and exec in a multithreaded
+process. It imports only the standard library.
 """
 
 from __future__ import annotations
@@ -31,31 +32,35 @@ import sys
 from collections.abc import Iterable, Sequence
 
 REFUSED = 125
-"""The exit code when the program was not started; standard error says why after `SAYS`."""
+"""The exit status if the sandboxed binary was not started. The reason is printed to standard error
+after `SAYS`."""
 SAYS = "pawl did not start it: "
 NOBODY = 65534
-"""The user `nobody` of Debian, Ubuntu and Fedora, and what the kernel shows for an unknown one."""
+"""The UID of `nobody` on Debian, Ubuntu and Fedora, and the kernel's UID for unmapped users."""
 
 _CREATE, _ADD, _RESTRICT = 444, 445, 446
-"""Landlock's system calls, the same numbers on every architecture."""
+"""Landlock's system call numbers, which are the same on every architecture."""
 _EXECUTE, _WRITE, _READ, _LIST = 1, 2, 4, 8
 _RIGHTS = {1: 13, 2: 14, 3: 15, 4: 15}
-"""How many rights over files a version of Landlock knows; 16 since version 5."""
+"""The number of filesystem access rights in each Landlock ABI version; 16 since version 5."""
 _SOCKET = {"x86_64": (0xC000003E, 41), "aarch64": (0xC00000B7, 198)}
-"""For each machine the AUDIT_ARCH of linux/audit.h and the number of socket(2)."""
+"""For each CPU architecture, the AUDIT_ARCH (linux/audit.h) and the number of socket(2)."""
 _LIBRARIES = ("/lib", "/lib64", "/usr/lib", "/usr/lib64", "/etc/ld.so.cache")
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def command(place: str, program: str, arguments: Iterable[str]) -> list[str]:
-    """Return the command line that runs `program` confined to `place`."""
+    """Return the command line that runs `program` in a sandbox limited to the directory `place`."""
     return [sys.executable, "-I", "-S", __file__, place, program, *arguments]
 
 
 def give(place: str) -> None:
-    """Hand `place` and all that lies in it to the user that a confined program runs as. Nothing is
-    to be written there afterwards: its new owner could have put a link in the way."""
+    """Make the sandbox user the owner of a directory tree, if pawl runs as root.
+
+    Do not write to the directory afterward, because its new owner could have created symlinks in
+    it.
+    """
     if os.geteuid() == 0:
         for directory, _, files in os.walk(place, topdown=False):
             for name in files:
@@ -64,21 +69,21 @@ def give(place: str) -> None:
 
 
 def why_not() -> str:
-    """Why this machine cannot confine a program, "" when it can."""
+    """Return why this machine cannot run a binary in a sandbox, or "" if it can."""
     if platform.machine() not in _SOCKET:
-        return f"pawl cannot confine programs on {platform.machine()}"
+        return f"pawl cannot sandbox binaries on {platform.machine()}"
     if _version() < 1:
-        return "this machine cannot confine it: that needs Linux 5.13 or newer with Landlock"
+        return "this machine has no sandbox, which requires Linux 5.13 or newer with Landlock"
     return ""
 
 
 def _version() -> int:
-    """Of Landlock; -1 where there is none."""
+    """Return the Landlock ABI version, or -1 if Landlock is unavailable."""
     return int(_libc.syscall(_CREATE, None, ctypes.c_size_t(0), ctypes.c_uint32(1)))
 
 
 def _run(place: str, program: str, arguments: Sequence[str]) -> None:
-    """Become the program. Returns never; raises OSError before it has begun."""
+    """Enter the sandbox and execute the binary. Never returns; raises OSError if setup fails."""
     if reason := why_not():
         raise OSError(errno.ENOSYS, reason)
     file = os.open(program, os.O_RDONLY | os.O_CLOEXEC)
@@ -89,22 +94,22 @@ def _run(place: str, program: str, arguments: Sequence[str]) -> None:
         os.setgroups([])
         os.setresgid(NOBODY, NOBODY, NOBODY)
         os.setresuid(NOBODY, NOBODY, NOBODY)
-    # Without this look a place that it cannot enter would pass for one whose files are in order.
+    # Fail here if the directory is inaccessible; otherwise its files would appear to be valid.
     os.listdir(place)
     _no_sockets()
     os.execve(file, [program, *arguments], os.environ)
 
 
 def _limit() -> None:
-    for what, most in (
+    for kind, limit in (
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_CPU, 60),
         (resource.RLIMIT_DATA, 4 << 30),
         (resource.RLIMIT_FSIZE, 16 << 20),
     ):
-        hard = resource.getrlimit(what)[1]
-        most = most if hard == resource.RLIM_INFINITY else min(most, hard)
-        resource.setrlimit(what, (most, most))
+        hard = resource.getrlimit(kind)[1]
+        limit = limit if hard == resource.RLIM_INFINITY else min(limit, hard)
+        resource.setrlimit(kind, (limit, limit))
 
 
 def _files(place: str, program: int) -> None:
@@ -128,7 +133,7 @@ def _files(place: str, program: int) -> None:
 
 
 def _allow(rules: int, opened: int, rights: int) -> None:
-    """`rights` over what is open, and all below it."""
+    """Add a Landlock rule that grants `rights` on an open file or directory tree."""
     what = struct.pack("=Qi", rights, opened)
     _check(
         _libc.syscall(_ADD, ctypes.c_int(rules), ctypes.c_int(1), what, ctypes.c_uint32(0)),
@@ -137,7 +142,10 @@ def _allow(rules: int, opened: int, rights: int) -> None:
 
 
 def _no_sockets() -> None:
-    """Let socket(2) fail, and every call of another architecture, whose numbers differ."""
+    """Install a seccomp filter that blocks socket(2).
+
+    System calls of other architectures are all blocked, because their numbers differ.
+    """
     machine, number = _SOCKET[platform.machine()]
     program = b"".join(
         struct.pack("HBBI", code, yes, no, value)

@@ -1,4 +1,4 @@
-"""Deadlines of HTTP calls: a machine that is off is found out before a busy one is given up."""
+"""HTTP timeouts and connection errors. A host that is down times out sooner than a busy host."""
 
 from __future__ import annotations
 
@@ -8,34 +8,42 @@ import ssl
 import httpx2
 
 CONNECT_SECONDS = 3.0
-"""For a connection, and again for its TLS handshake. The kernel answers the first within one round
-trip however busy its machine is, and a lost SYN is sent again after 1 s; only a machine that is not
-there is silent, and each look at the cluster waits for it."""
+"""Timeout for a TCP connection, and separately for its TLS handshake.
+
+Even on a busy host, the kernel accepts a connection within one round trip, and a lost SYN is
+retransmitted after 1 s. Only a host that is down does not respond, and it delays every poll of the
+cluster by this timeout.
+"""
 
 
 def within(seconds: float) -> httpx2.Timeout:
-    """`seconds` for each part of a call, but no more than `CONNECT_SECONDS` to connect."""
+    """Return a timeout of `seconds` per request phase, at most `CONNECT_SECONDS` for connecting."""
     return httpx2.Timeout(seconds, connect=min(seconds, CONNECT_SECONDS))
 
 
 def unanswered(url: str, error: Exception, seconds: float) -> str:
-    """Return the sentence for a request that got no answer. A server that takes no connection is
-    named without the path: it is one fault, whatever was asked for."""
+    """Return the error message for an HTTP request that got no response.
+
+    Connection errors omit the URL path, so that all requests to an unreachable server produce the
+    same message.
+    """
     server = "/".join(url.split("/", 3)[:3])
     if isinstance(error, httpx2.ConnectTimeout):
-        return f"{server} took no connection within {min(seconds, CONNECT_SECONDS):g} s"
+        return f"{server} did not accept a connection within {min(seconds, CONNECT_SECONDS):g} s"
     if isinstance(error, httpx2.TimeoutException):
-        return f"{url} did not answer within {seconds:g} s"
+        return f"{url} did not respond within {seconds:g} s"
     return f"{server} cannot be reached: {cause(error)}"
 
 
 def cause(error: BaseException, late: str = "") -> str:
-    """Return why a connection failed, in the system's own words, which libraries wrap up. `late` is
-    what to say of an error without words, which is how libraries raise an expired deadline."""
+    """Return the underlying operating system or TLS error message of a failed connection.
+
+    `late` is returned for an exception without a message, which is how libraries report a timeout.
+    """
     if late and not str(error):
         return late
-    if isinstance(error, httpx2.LocalProtocolError):  # its words quote the header, token and all
-        return "the request cannot be written in HTTP; check that its token has no line break"
+    if isinstance(error, httpx2.LocalProtocolError):  # its message would include the token
+        return "the request is not valid HTTP; check that its token has no line break"
     first: BaseException | None = error
     while first is not None:
         if isinstance(first, ssl.SSLCertVerificationError):

@@ -1,7 +1,7 @@
-"""Small file work that must be right: hashing, atomic writes, locks. All of it blocking.
+"""File utilities: checksums, atomic writes and locks.
 
-A file that pawl keeps is complete or absent, never half there: it is written beside its place,
-synced, and renamed over. Callers in async code run these in a thread.
+To avoid partial files, pawl writes a temporary file in the same directory, syncs it and renames it.
+These operations block, so async callers run them in a thread.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def sha256_of(path: Path) -> str:
 
 
 def copy_hashed(source: Path, target: Path, *, mode: int) -> tuple[str, int]:
-    """Copy to a new file `target`, synced to disk; return (sha256, size) of what was written."""
+    """Copy `source` to the new file `target`, sync it, and return its SHA-256 and size in bytes."""
     digest, size = hashlib.sha256(), 0
     descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with source.open("rb") as reader, os.fdopen(descriptor, "wb") as writer:
@@ -51,7 +51,7 @@ def copy_hashed(source: Path, target: Path, *, mode: int) -> tuple[str, int]:
 
 
 def write_atomic(path: Path, data: bytes, mode: int = 0o600) -> None:
-    """Replace `path` by `data`; a crash leaves the old content or the new one."""
+    """Write a file atomically, so that a crash leaves either the old or the new content."""
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(6)}")
     try:
@@ -68,8 +68,11 @@ def write_atomic(path: Path, data: bytes, mode: int = 0o600) -> None:
 
 @contextlib.contextmanager
 def alone(path: Path) -> Iterator[None]:
-    """Let one process at a time read this file and write it anew. Its directory is what is locked,
-    so no file stays. Where a network's file system has no such locks, nobody waits."""
+    """Hold an exclusive lock while reading and rewriting a file.
+
+    The lock is taken on the parent directory, so no lock file is left behind. On network
+    filesystems without flock support, the block runs without a lock.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     directory = os.open(path.parent, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -82,14 +85,17 @@ def alone(path: Path) -> Iterator[None]:
 
 @contextlib.contextmanager
 def flock(path: Path, *, alone: bool = True, wait: bool = True) -> Iterator[bool]:
-    """Hold an flock on `path`, `alone` or with others; yields whether it was got (always, with
-    `wait`). The kernel drops it when its process ends, however it ends."""
+    """Hold an flock on `path`, and yield whether it was acquired (always true with `wait`).
+
+    The lock is exclusive if `alone` is set, and shared otherwise. The kernel releases it when the
+    process exits, even after a crash.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
-        how = (fcntl.LOCK_EX if alone else fcntl.LOCK_SH) | (0 if wait else fcntl.LOCK_NB)
+        operation = (fcntl.LOCK_EX if alone else fcntl.LOCK_SH) | (0 if wait else fcntl.LOCK_NB)
         try:
-            fcntl.flock(descriptor, how)
+            fcntl.flock(descriptor, operation)
         except BlockingIOError:
             yield False
             return
@@ -100,12 +106,15 @@ def flock(path: Path, *, alone: bool = True, wait: bool = True) -> Iterator[bool
 
 @contextlib.asynccontextmanager
 async def turn(path: Path, doing: str, report: Report) -> AsyncIterator[bool]:
-    """Hold an `flock` for work that takes long; yields whether another process had it first, which
-    "is fetching it". The file keeps the holder's process id, for the line that who waits shows."""
+    """Hold an flock for a long operation, and yield whether another process held it first.
+
+    The lock file contains the holder's process ID. While waiting, this function reports that ID
+    together with `doing`, a phrase such as "is fetching it".
+    """
     waited = False
     while True:
-        with flock(path, wait=False) as got:
-            if got:
+        with flock(path, wait=False) as acquired:
+            if acquired:
                 await anyio.Path(path).write_text(str(os.getpid()))
                 yield waited
                 return
@@ -117,7 +126,7 @@ async def turn(path: Path, doing: str, report: Report) -> AsyncIterator[bool]:
 
 
 def remove_tree(path: Path) -> None:
-    """Remove a directory, also one with read-only directories such as Go's module cache."""
+    """Remove a directory tree, even if it has read-only directories like Go's module cache."""
     if not path.exists():
         return
     for directory, _, _ in os.walk(path):
@@ -127,7 +136,7 @@ def remove_tree(path: Path) -> None:
 
 
 def size_of_tree(path: Path) -> int:
-    """Bytes on disk below `path`; files that vanish meanwhile count nothing."""
+    """Return the total size in bytes of the files below `path`, ignoring any that disappear."""
     total = 0
     for directory, _, names in os.walk(path):
         for name in names:

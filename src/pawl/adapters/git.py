@@ -1,7 +1,7 @@
-"""The user's own `git`, called with a list of words.
+"""Runs the user's `git` binary, without a shell.
 
-A proposal is written with git's own plumbing and an index of its own: no file that lies there is
-touched, no branch is switched, so it may be made on a runner that does something else meanwhile.
+Proposed changes are committed with plumbing commands and a temporary index. The working tree and
+the current branch are unchanged, so the checkout can be used for other work at the same time.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _COMMIT = "--format=%H%x00%s"
 
 
 class Git:
-    """The repository that holds `directory`."""
+    """The Git repository that contains `directory`."""
 
     def __init__(self, directory: Path) -> None:
         self._at = directory
@@ -37,8 +37,8 @@ class Git:
         return self._said("cat-file", "blob", f"{commit}:{name}")
 
     def uncommitted(self, path: Path) -> tuple[str, ...]:
-        words = ("--porcelain", "-z", "--no-renames", "--untracked-files=normal")
-        lines = self._said("status", *words, "--", _whole(path))
+        args = ("--porcelain", "-z", "--no-renames", "--untracked-files=normal")
+        lines = self._said("status", *args, "--", _whole(path))
         return tuple(line[3:] for line in lines.split("\0") if line)
 
     def on(self, branch: str) -> bool | None:
@@ -54,29 +54,32 @@ class Git:
             or self._run("diff", "--quiet", "HEAD", ref, "--", _whole(path)).returncode == 0
         ):
             return None
-        there = (f"HEAD..{ref}", "--", _whole(path))
-        found = self._commits("--first-parent", "-m", "-1", *there)
+        revisions = (f"HEAD..{ref}", "--", _whole(path))
+        found = self._commits("--first-parent", "-m", "-1", *revisions)
         return (found or self._commits("-1", ref))[0]
 
     def changes(self, path: Path) -> tuple[Commit, ...]:
         if self._said("rev-parse", "--is-shallow-repository").strip() == "true":
             raise Refused(
-                ["this clone holds only a part of the history, whose first commit seems to change "
-                 "everything: git fetch --unshallow"]
+                ["this is a shallow clone, whose first commit appears to change every file; run "
+                 "git fetch --unshallow"]
             )  # fmt: skip
         return self._commits("--first-parent", "-m", "-50", "--", _whole(path))
 
     def propose(self, branch: str, path: Path, text: str, message: str) -> Commit:
         ref, name = f"refs/heads/{branch}", self._name(path)
         if self._run("show-ref", "--verify", "--quiet", ref).returncode == 0:
-            said = self._said(*_LOG, "-1", "--format=%B", ref)
-            if self.text(path, ref) == text and said.strip() == message.strip():
+            existing_message = self._said(*_LOG, "-1", "--format=%B", ref)
+            if self.text(path, ref) == text and existing_message.strip() == message.strip():
                 return self._commits("-1", ref)[0]
             raise Refused(
-                [f"the branch {branch} is there with something else: git branch -D {branch}"]
+                [
+                    f"the branch {branch} already exists with different content; run "
+                    f"git branch -D {branch}"
+                ]
             )
-        with tempfile.TemporaryDirectory() as place:
-            index = {"GIT_INDEX_FILE": f"{place}/index"}
+        with tempfile.TemporaryDirectory() as directory:
+            index = {"GIT_INDEX_FILE": f"{directory}/index"}
             self._said("read-tree", "HEAD", env=index)
             blob = self._said("hash-object", "-w", "--stdin", given=text).strip()
             self._said("update-index", "--add", "--cacheinfo", f"100644,{blob},{name}", env=index)
@@ -86,32 +89,35 @@ class Git:
         return self._commits("-1", ref)[0]
 
     def _ref(self, branch: str) -> str | None:
-        """Return the branch as the forge has it, where that is known; None where nobody has it."""
+        """Return the ref of a branch, preferring origin over the local branch, or None."""
         for ref in (f"refs/remotes/origin/{branch}", f"refs/heads/{branch}"):
             if self._run("show-ref", "--verify", "--quiet", ref).returncode == 0:
                 return ref
         return None
 
     def _name(self, path: Path) -> str:
-        """Return the path as commits have it."""
+        """Return a path relative to the repository root."""
         top = Path(self._said("rev-parse", "--show-toplevel").rstrip("\n")).resolve()
         if not path.resolve().is_relative_to(top):
             raise Refused(
-                [f"{path} lies outside of the repository {top}: all environments are in one"]
+                [
+                    f"{path} is outside the repository {top}; all environments must be in the "
+                    "same repository"
+                ]
             )
         return path.resolve().relative_to(top).as_posix()
 
     def _commits(self, *words: str) -> tuple[Commit, ...]:
-        lines = self._said(*_LOG, _COMMIT, *words).split("\n")  # a subject may hold other breaks
+        lines = self._said(*_LOG, _COMMIT, *words).split("\n")  # subjects may contain other breaks
         found = (line.split("\0") for line in lines if line)
         return tuple(Commit(id=i, subject=subject) for i, subject in found)
 
     def _said(self, *words: str, given: str = "", env: Mapping[str, str] | None = None) -> str:
-        done = self._run(*words, given=given, env=env)
-        if done.returncode:
-            told = done.stderr.decode(errors="replace").strip()
-            raise PawlError(f"git {words[0]}: {PASSWORD.sub('…', told)[-400:]}")
-        return done.stdout.decode(errors="replace")
+        result = self._run(*words, given=given, env=env)
+        if result.returncode:
+            stderr = result.stderr.decode(errors="replace").strip()
+            raise PawlError(f"git {words[0]}: {PASSWORD.sub('…', stderr)[-400:]}")
+        return result.stdout.decode(errors="replace")
 
     def _run(
         self, *words: str, given: str = "", env: Mapping[str, str] | None = None
@@ -125,9 +131,11 @@ class Git:
                 check=False,
             )
         except FileNotFoundError as error:
-            raise Unreachable("git is not installed here, and holds what is to run") from error
+            raise Unreachable(
+                "git is not installed, but is needed to read the repository"
+            ) from error
 
 
 def _whole(path: Path) -> str:
-    """Return the path as git understands it, which runs in another folder than pawl."""
+    """Return an absolute path, because git runs in a different working directory than pawl."""
     return str(path.absolute())

@@ -1,4 +1,4 @@
-"""Public pages (release notes, version files), read over TLS alone and no further than a limit."""
+"""Downloads public files, such as release notes and version files, over TLS with a size limit."""
 
 from __future__ import annotations
 
@@ -10,39 +10,42 @@ from pawl.model.errors import Unreachable
 
 
 def on_tls(url: httpx2.URL | str) -> bool:
-    """Whether nobody on the way can change what this address gives: https, or this machine."""
+    """Return whether a URL is safe from tampering in transit: HTTPS, or HTTP to localhost."""
     parts = httpx2.URL(url)
     return parts.scheme == "https" or (parts.scheme == "http" and is_loopback(parts.host))
 
 
 def page(url: str, *, most: int, seconds: float) -> bytes | None:
-    """Return the bytes at `url`, None if there is no such page.
+    """Download `url` and return its content, or None if the server returns 404.
 
-    `seconds` limits each wait for an answer. Raises Unreachable, also for a redirect that leaves
-    TLS and for more than `most` bytes.
+    `seconds` is the timeout of each network operation.
+
+    Raises:
+        Unreachable: The request failed, the URL or a redirect is insecure, or the content exceeds
+            `most` bytes.
     """
 
-    def stay(request: httpx2.Request) -> None:
+    def require_tls(request: httpx2.Request) -> None:
         if not on_tls(request.url):
             raise Unreachable(
-                f"{request.url} is not read: anybody on the way could change it, use https"
+                f"refusing to read {request.url}: it could be modified in transit; use https"
             )
 
     try:
         with (
             httpx2.Client(
-                timeout=seconds, follow_redirects=True, event_hooks={"request": [stay]}
+                timeout=seconds, follow_redirects=True, event_hooks={"request": [require_tls]}
             ) as client,
-            client.stream("GET", url) as answer,
+            client.stream("GET", url) as response,
         ):
-            if answer.status_code == httpx2.codes.NOT_FOUND:
+            if response.status_code == httpx2.codes.NOT_FOUND:
                 return None
-            answer.raise_for_status()
+            response.raise_for_status()
             data = bytearray()
-            for chunk in answer.iter_bytes():
+            for chunk in response.iter_bytes():
                 data += chunk
                 if len(data) > most:
-                    raise Unreachable(f"{url} has more than {most} bytes: it is something else")
+                    raise Unreachable(f"{url} is unexpectedly large: more than {most} bytes")
             return bytes(data)
     except (httpx2.HTTPError, httpx2.InvalidURL) as error:
         raise Unreachable(f"{url} could not be read ({cause(error)})") from error

@@ -1,4 +1,4 @@
-"""Ends a program that was started in a session of its own, with all that it has started."""
+"""Terminates a subprocess that runs in its own session, together with its child processes."""
 
 from __future__ import annotations
 
@@ -10,14 +10,16 @@ import anyio
 from anyio.abc import Process
 
 LOOK = 0.05
-"""Seconds between two looks at whether all have ended meanwhile."""
+"""Interval between checks of whether all processes in the group have exited."""
 
 
 async def end_group(process: Process, first: signal.Signals, grace: float) -> None:
-    """End all processes of a program's group: send `first`, then SIGKILL if any is left after
-    `grace` seconds. Goes on to its end though the caller is cancelled."""
+    """Terminate a process group: send the signal `first`, then SIGKILL after `grace` seconds.
+
+    The function runs to completion even if the caller is canceled.
+    """
     with anyio.CancelScope(shield=True):
-        with contextlib.suppress(ProcessLookupError, PermissionError):  # all of ours have ended
+        with contextlib.suppress(ProcessLookupError, PermissionError):  # the whole group has exited
             os.killpg(process.pid, first)
             with anyio.move_on_after(grace):
                 while True:

@@ -13,7 +13,7 @@ from pawl.adapters.pages import page
 from pawl.model.errors import PASSWORD, ArtifactError, ConfigError, Unreachable
 
 MAX_BYTES = 32 << 20
-"""A bundle has about 1 MB."""
+"""Maximum size of a release data bundle. A typical bundle has about 1 MB."""
 TIMEOUT_SECONDS = 20.0
 
 

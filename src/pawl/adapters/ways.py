@@ -1,4 +1,4 @@
-"""What carries the requests of an HTTP client: its own connections, or those of something else."""
+"""HTTP transports, which either connect directly or use a tunnel."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import httpx2
 
 
 class Way(Protocol):
-    """Creates the transport of a client. `context` verifies the server; `http2` selects HTTP/2."""
+    """Creates an HTTP client's transport. `context` verifies the server; `http2` enables HTTP/2."""
 
     def __call__(
         self, context: ssl.SSLContext, /, *, http2: bool = False
@@ -18,17 +18,20 @@ class Way(Protocol):
 
 
 QUIET_SECONDS = 2
-"""After which the kernel asks whether the other end still knows a connection, and again. A machine
-that gives up an address (keepalived, kube-vip) cannot close the connections by it, and the next
-holder resets them only when something arrives: a watch, which sends nothing, would stay deaf."""
+"""Idle time before the first TCP keepalive probe, and the interval between probes.
+
+A host that releases a virtual IP address (keepalived, kube-vip) cannot close the connections to
+that address, and the new holder resets them only when a packet arrives. Without keepalives, a watch
+would never notice, because it sends nothing.
+"""
 UNANSWERED = 15
-"""Such questions in a row after which the machine is taken for gone."""
+"""The number of consecutive unanswered TCP keepalive probes after which a connection is closed."""
 
 
 def kept_alive(
     context: ssl.SSLContext, proxy: str | None = None, *, http2: bool = False
 ) -> httpx2.AsyncHTTPTransport:
-    """Return a transport whose connections end when the other side has forgotten them."""
+    """Return an HTTP transport that uses TCP keepalives to detect dead connections."""
     idle = getattr(socket, "TCP_KEEPIDLE", 0x10)  # macOS names it TCP_KEEPALIVE
     options = [
         (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
@@ -42,4 +45,4 @@ def kept_alive(
 
 
 def directly(_: ssl.SSLContext, *, http2: bool = False) -> None:
-    """Return None: a client connects by itself."""
+    """Return None, so that the HTTP client connects directly with its default transport."""

@@ -31,7 +31,7 @@ _NUMBERS = {
 VAULTED = "<encrypted with Ansible Vault>"
 """The placeholder for a `!vault` value."""
 DEEPEST = 200
-"""Levels of a document. A pod's manifest has about ten."""
+"""Maximum nesting depth of a YAML document. A pod manifest has about ten levels."""
 
 
 @contextmanager
@@ -69,8 +69,10 @@ def read(path: Path, *, ansible: bool = False) -> Any:
 
 
 def demand_shallow(text: str | bytes) -> None:
-    """Raise `yaml.YAMLError` where a text is nested deeper than `DEEPEST`: PyYAML's reader in C
-    calls itself for each level, until the process ends with a segmentation fault."""
+    """Raise `yaml.YAMLError` if a YAML document is nested deeper than `DEEPEST`.
+
+    PyYAML's C parser recurses for each level, so deep nesting causes a segmentation fault.
+    """
     depth = 0
     for event in yaml.parse(text, Loader=_Loader):
         depth += isinstance(event, yaml.CollectionStartEvent)
@@ -80,11 +82,11 @@ def demand_shallow(text: str | bytes) -> None:
 
 
 def no_text(error: yaml.reader.ReaderError) -> str:
-    """Why bytes are no text that YAML could be in."""
+    """Return an error message for a YAML file that is not valid text."""
     if "UTF-8" in error.reason:
         return f"not UTF-8: {error.reason}"
     if error.character == 0:
-        return "it holds bytes of zero, as UTF-16 without a byte order mark does"
+        return "it contains null bytes and may be UTF-16 without a byte order mark"
     return str(error).splitlines()[0]
 
 
@@ -115,8 +117,10 @@ class _BaseLoader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignor
             ) from error
 
     def construct_document(self, node: Any) -> Any:
-        """Make each part whole before the next: one that holds itself by an alias is refused then,
-        where whoever reads it would go round for ever."""
+        """Construct the document depth-first, which rejects aliases that refer to themselves.
+
+        A recursive structure would send the code that reads it into an endless loop.
+        """
         self.deep_construct = True
         return super().construct_document(node)
 
@@ -138,9 +142,9 @@ class _Loader(_BaseLoader):
         seen: set[str] = set()
         for key, _ in node.value:
             if not isinstance(key, yaml.ScalarNode):
-                raise _mistake("a key is a word, not a list or a section", key)
+                raise _mistake("a key must be a scalar, not a list or a mapping", key)
             if key.value in seen and key.value != "<<":
-                raise _mistake(f"the key `{key.value}` stands twice", key)
+                raise _mistake(f"duplicate key `{key.value}`", key)
             seen.add(key.value)
         mapping: dict[Any, Any] = super().construct_mapping(node, deep=deep)
         return mapping

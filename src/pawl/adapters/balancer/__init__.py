@@ -1,4 +1,4 @@
-"""What is before the API servers, over SSH: HAProxy by its socket, or an address that moves."""
+"""Controls the load balancer of the API servers over SSH: HAProxy, or a virtual IP address."""
 
 from pawl.adapters.balancer.address import MovingAddress
 from pawl.adapters.balancer.haproxy import HaproxyBalancer

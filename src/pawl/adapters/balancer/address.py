@@ -1,10 +1,12 @@
-"""An address that moves between the control planes, by keepalived or kube-vip.
+"""Controls a virtual IP address that keepalived or kube-vip moves between control plane hosts.
 
-One of them holds it, and all users are on its API server. A control plane is out while it takes no
-part: then the address leaves it before its API server stops, and does not come back before that
-serves again. keepalived gives it up when its unit stops (RFC 5798, 6.4.3: an advertisement of
-priority 0), kube-vip when its pod ends (pkg/cluster, ReleaseOnCancel). Connections through the
-address end when it moves, so the holder goes last.
+One host holds the address, and all clients connect to the API server on that host. To drain a host,
+pawl stops keepalived or kube-vip there. The address then moves away before the API server stops,
+and cannot return until the API server is serving again.
+
+keepalived releases the address when its systemd unit stops (RFC 5798, 6.4.3: an advertisement with
+priority 0). kube-vip releases it when its pod terminates (pkg/cluster, ReleaseOnCancel). A failover
+breaks existing connections, so the host that holds the address is upgraded last.
 """
 
 from __future__ import annotations
@@ -21,8 +23,11 @@ from pawl.model.settings.load_balancer import LoadBalancerConfig
 from pawl.model.settings.machines import HostConfig
 
 MOVES_SECONDS = 20.0
-"""Until another control plane has the address: a second with keepalived; with kube-vip until its
-pod has ended and the next one has asked for the Lease, some seconds."""
+"""Timeout for another control plane host to take over the virtual IP address.
+
+keepalived needs about a second. kube-vip needs several seconds, until its pod has terminated and
+another pod has acquired the Lease.
+"""
 POLL_SECONDS = 0.2
 LOOK = """\
 case $3 in
@@ -30,13 +35,13 @@ case $3 in
 *) ! systemctl is-active --quiet -- "$3" || echo part ;;
 esac
 [ -z "$(ip -o address show to "$1")" ] || echo holds
-case $1 in *:*) set -- "[$1]" "$2" ;; esac # `ss` takes the end of a bare one for a port
+case $1 in *:*) set -- "[$1]" "$2" ;; esac # without brackets, `ss` reads the last group as a port
 ss -Htn state established src "$1" sport = ":$2" | sed 's/^.*$/session/'
 """
 
 
 class MovingAddress:
-    """`Balancer` over the guard of each control plane."""
+    """Implements `Balancer` for a virtual IP address, using the guard script on each host."""
 
     def __init__(
         self,
@@ -46,7 +51,7 @@ class MovingAddress:
         port: int,
         seconds: float = MOVES_SECONDS,
     ) -> None:
-        """`hosts` are the control planes, `port` is that of their API servers."""
+        """Initialize with a getter for the control plane hosts, and the API server port."""
         self._config = config
         self._guard = guard
         self._hosts = hosts
@@ -59,32 +64,32 @@ class MovingAddress:
     async def _member(self, host: str) -> BalancerMember:
         address = self._config.address
         argv = ["/bin/sh", "-c", LOOK, "sh", address, str(self._port), self._config.mover]
-        told = (await self._guard.ask(host, argv)).split()
+        tokens = (await self._guard.ask(host, argv)).split()
         return BalancerMember(
             name=host,
             address=with_port(address, self._port),
             host=host,
-            admin="ready" if "part" in told else "drain",
-            check="up" if "part" in told else "unknown",
-            sessions=told.count("session"),
-            holds="holds" in told,
+            admin="ready" if "part" in tokens else "drain",
+            check="up" if "part" in tokens else "unknown",
+            sessions=tokens.count("session"),
+            holds="holds" in tokens,
         )
 
     async def given(self, name: str) -> int | None:
-        """Return the same number always: nobody new comes once the address is elsewhere."""
+        """Return a constant session count: a host gets no new sessions after the address moves."""
         return 0
 
     async def drain(self, name: str, epoch: int, since: float | None = None) -> None:
-        """Let the address leave this control plane, and return when another one has it."""
+        """Move the virtual IP address off a host, and wait until another host holds it."""
         await self._order("leave", name, epoch)
         end = time.monotonic() + self._seconds
         while not any(m.holds for m in await self.members() if m.name != name):
             if time.monotonic() >= end:
                 await self._order("join", name, epoch)
                 raise StepFailed(
-                    f"no other control plane has taken {self._config.address} within "
-                    f"{self._seconds:g} s, so {name} takes part again; see what "
-                    f"{self._config.mover} says on the others"
+                    f"no other control plane host took over {self._config.address} within "
+                    f"{self._seconds:g} s, so {name} was re-enabled; check the logs of "
+                    f"{self._config.mover} on the other hosts"
                 )
             await asyncio.sleep(POLL_SECONDS)
 
@@ -92,10 +97,10 @@ class MovingAddress:
         await self._order("join", name, epoch)
 
     async def add(self, name: str, address: str, epoch: int) -> None:
-        """Nothing: a control plane takes part by what is set up on it."""
+        """Do nothing: a host joins through its own keepalived or kube-vip configuration."""
 
     async def remove(self, name: str, epoch: int) -> None:
-        """Nothing: it takes part no more when its machine is gone."""
+        """Do nothing: a host stops competing for the address when its machine is deleted."""
 
     async def _order(self, verb: str, name: str, epoch: int) -> None:
         await self._guard.guarded(name, epoch, "address", verb, name, self._config.mover)

@@ -37,7 +37,10 @@ Option = tuple[str, ...]
 
 @dataclass(frozen=True)
 class Statement:
-    """A line without its comment. `index` counts from 0; `conditional` is true inside `.if`."""
+    """A line of haproxy.cfg, without its comment.
+
+    `index` is the zero-based line number. `conditional` is true inside an `.if` block.
+    """
 
     index: int
     section: tuple[str, ...]
@@ -75,9 +78,9 @@ class HealthCheck:
 
 
 def checked(name: str) -> str:
-    """Return the name if it can be part of a command; raise StepFailed otherwise."""
+    """Return a server name that is safe to use in an HAProxy command, or raise StepFailed."""
     if not _NAME.fullmatch(name):
-        raise StepFailed(f"{name!r} cannot be the name of a server in HAProxy")
+        raise StepFailed(f"{name!r} is not a valid HAProxy server name")
     return name
 
 
@@ -107,7 +110,7 @@ def servers(text: str, backend: str) -> list[Server]:
 
 
 def keywords(text: str, backend: str) -> list[str]:
-    """Return the options for adding a server at run time, which ignores `default-server`."""
+    """Return the options for HAProxy's `add server` command, which ignores `default-server`."""
     siblings = servers(text, backend)
     defaults = [s.words[1:] for s in _applying(text, backend) if s.words[0] == "default-server"]
     options = [option for words in defaults for option in _options(words)]
@@ -119,7 +122,7 @@ def keywords(text: str, backend: str) -> list[str]:
 
 
 def with_server(text: str, backend: str, name: str, address: str) -> str:
-    """Return the text with a line for the server, which has the options that all siblings share."""
+    """Return haproxy.cfg with a line for the server, using the options that all servers share."""
     siblings = servers(text, backend)
     existing = next((s for s in siblings if s.name == name), None)
     if existing and existing.address == address:
@@ -141,13 +144,13 @@ def with_server(text: str, backend: str, name: str, address: str) -> str:
 
 
 def without_server(text: str, backend: str, name: str) -> str:
-    """Return the text without the server's line, or unchanged if it has none."""
+    """Return haproxy.cfg without the server's line, or unchanged if there is no such line."""
     existing = next((s for s in servers(text, backend) if s.name == name), None)
     return _edited(text, existing.statement, (), keep=False) if existing else text
 
 
 def rewrite_blocker(text: str, backend: str) -> str | None:
-    """Return why the backend's servers cannot be replaced safely. Tries every rewrite."""
+    """Return why the backend's server lines cannot be edited safely, or None if they can."""
     siblings = servers(text, backend)
     for statement in _applying(text, backend):
         line = f"line {statement.index + 1}"
@@ -175,7 +178,7 @@ def rewrite_blocker(text: str, backend: str) -> str | None:
 
 
 def health_check(text: str, backend: str) -> HealthCheck:
-    """Return how the backend checks its servers. With different timings, the slowest counts."""
+    """Return the backend's health check. If servers have different timings, use the slowest."""
     protocol, path, sent = "tcp", "/", None
     for statement in _applying(text, backend):
         match statement.words:
@@ -226,7 +229,7 @@ def _is_per_server(option: Option, server: Server) -> bool:
 
 
 def _shared(anchor: Server, siblings: Sequence[Server]) -> list[Option]:
-    """Return the options on the anchor's line that apply to all siblings alike."""
+    """Return the options on the `anchor` server's line that all servers of the backend share."""
     return [
         option
         for option in anchor.own
@@ -236,7 +239,7 @@ def _shared(anchor: Server, siblings: Sequence[Server]) -> list[Option]:
 
 
 def _anchor(siblings: Sequence[Server]) -> Server:
-    """Return the server after which a new one is inserted."""
+    """Return the server after whose line a new server is inserted."""
     return ([s for s in siblings if not s.statement.conditional] or siblings)[-1]
 
 
@@ -275,7 +278,7 @@ def _applying(text: str, backend: str) -> list[Statement]:
 
 
 def _edited(text: str, at: Statement, words: tuple[str, ...], *, keep: bool) -> str:
-    """Put `words` after the statement (`keep`) or in its place, and verify the parsed result."""
+    """Insert a line after statement `at` (if `keep`) or replace it, and verify the result."""
     lines = text.split("\n")
     sample = lines[at.index]
     indent, ending = sample[: len(sample) - len(sample.lstrip())], "\r" * sample.endswith("\r")

@@ -1,7 +1,8 @@
-"""The `Balancer` port over HAProxy's runtime socket.
+"""Implements the `Balancer` port with HAProxy's runtime API.
 
-The socket is for root alone on most hosts, so `socat` speaks with it there. A change goes through
-the guard, which compares the epoch and sends the command under one lock.
+On most hosts only root can open the runtime socket, so pawl runs `socat` on the HAProxy host.
+Changes go through the guard script, which checks the fencing epoch and sends the command while
+holding a single lock.
 """
 
 from __future__ import annotations
@@ -30,7 +31,10 @@ VALIDATE = resources.files("pawl.adapters.balancer").joinpath("validate.sh").rea
 
 
 class HaproxyBalancer:
-    """`Balancer`. `port` is the API servers' port, `hosts` the current hosts of the cluster."""
+    """Drains, enables, adds and removes the API servers in an HAProxy backend.
+
+    `port` is the API server port. `hosts` returns the current hosts of the cluster.
+    """
 
     def __init__(
         self,
@@ -46,7 +50,7 @@ class HaproxyBalancer:
         self._port = port
         self._timeout = timeout
         self._static: bool | None = None
-        """Whether its hash is static; asked once, because HAProxy logs the question."""
+        """Whether the backend uses a static hash. Queried once, because HAProxy logs the query."""
         self._blocker: str | None = None
         self._blocker_expires = float("-inf")
 
@@ -75,7 +79,7 @@ class HaproxyBalancer:
         await self._set(name, "drain", epoch, since)
 
     async def enable(self, name: str, epoch: int) -> None:
-        # A server added at run time is not checked until it is told to be.
+        # A server added at run time has no health checks until they are enabled.
         await self._order(f"enable health {self._server(name)}", epoch)
         await self._set(name, "ready", epoch)
 
@@ -85,7 +89,7 @@ class HaproxyBalancer:
         known = {m.name: m for m in await self.members()}
         if name in known and known[name].address != address:
             raise StepFailed(
-                f"the balancer already has a server {name} at {known[name].address}, "
+                f"the load balancer already has a server {name} at {known[name].address}, "
                 f"not at {address}; remove it first"
             )
         if name not in known and (
@@ -98,9 +102,11 @@ class HaproxyBalancer:
         await self._validate(text, after)
         if name not in known:
             words = " ".join(configfile.keywords(text, self._config.backend))
-            said = await self._order(f"add server {self._server(name)} {address} {words}", epoch)
+            response = await self._order(
+                f"add server {self._server(name)} {address} {words}", epoch
+            )
             if not await self._has(name):
-                raise StepFailed(f"HAProxy does not add {name}: {said}")
+                raise StepFailed(f"HAProxy failed to add server {name}: {response}")
         await self._write(text, after, epoch)
 
     async def remove(self, name: str, epoch: int) -> None:
@@ -109,19 +115,19 @@ class HaproxyBalancer:
         await self._validate(text, after)
         if await self._has(name):
             for _ in range(DELETE_ATTEMPTS):
-                # Again each time: an agent check or a person may have set it ready since.
+                # Repeat on each attempt: an agent check or an operator may have set it to ready.
                 await self._set(name, "maint", epoch)
                 await self._order(f"shutdown sessions server {self._server(name)}", epoch)
-                said = await self._order(f"del server {self._server(name)}", epoch)
+                response = await self._order(f"del server {self._server(name)}", epoch)
                 if not await self._has(name):
                     break
                 await asyncio.sleep(DELETE_WAIT_SECONDS)
             else:
-                raise Temporary(f"HAProxy does not delete {name} yet: {said}", delay=2.0)
+                raise Temporary(f"HAProxy cannot delete server {name} yet: {response}", delay=2.0)
         await self._write(text, after, epoch)
 
     async def _has(self, name: str) -> bool:
-        """Return whether HAProxy has a server of that name now, whatever it said of an order."""
+        """Return whether HAProxy currently lists a server with this name."""
         return name in {m.name for m in await self.members()}
 
     # -- the socket --------------------------------------------------------------------------
@@ -131,29 +137,32 @@ class HaproxyBalancer:
 
     async def _set(self, name: str, state: str, epoch: int, since: float | None = None) -> None:
         command = f"set server {self._server(name)} state {state}"
-        said = await self._order(command, epoch, state, name, since=since)
-        if said:
-            raise StepFailed(f"HAProxy does not set {name} to {state}: {said}")
+        response = await self._order(command, epoch, state, name, since=since)
+        if response:
+            raise StepFailed(f"HAProxy failed to set server {name} to {state}: {response}")
 
     async def _order(self, command: str, epoch: int, *note: str, since: float | None = None) -> str:
-        """Send one command that changes something; returns HAProxy's words, "" when content.
-        `note`: a server's new state and its name, for the guard to keep what is drained."""
+        """Send a command that changes HAProxy's state, and return the response ("" on success).
+
+        `note` is the server's new state and its name. The guard script uses them to record which
+        servers are drained.
+        """
         host = self._config.host
         try:
             with logged("haproxy", f"{host}: {command}") as call:
                 socket = self._config.socket
-                said = await self._guard.guarded(
+                response = await self._guard.guarded(
                     host, epoch, "socket", socket, *note, stdin=command + "\n", since=since
                 )
-                call.result = repr(said.strip()) if said.strip() else "done"
+                call.result = repr(response.strip()) if response.strip() else "done"
         except SocketSilent as error:
             raise self._silent(str(error)) from error
-        return said.strip()
+        return response.strip()
 
     def _silent(self, why: str) -> Unreachable:
         return Unreachable(
             f"the load balancer's runtime socket {self._config.socket} on {self._config.host} does "
-            f"not answer ({why}); is HAProxy running there?"
+            f"not respond ({why}); check that HAProxy is running on that host"
         )
 
     async def _ask(self, command: str) -> str:

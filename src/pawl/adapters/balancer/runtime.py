@@ -1,4 +1,4 @@
-"""What HAProxy's runtime socket says, as facts (management guide, "show servers state")."""
+"""Parses responses of HAProxy's runtime API (management guide, "show servers state")."""
 
 from __future__ import annotations
 
@@ -13,49 +13,59 @@ from pawl.model.errors import Unreachable
 from pawl.model.facts.cluster import BalancerMember
 from pawl.model.settings.machines import HostConfig
 
-# Bits of srv_admin_state: maintenance ordered, inherited, from the configuration, or by DNS;
-# drain ordered or inherited.
+# Bits of srv_admin_state. Maintenance is forced, inherited, configured, or caused by DNS. Drain is
+# forced or inherited.
 MAINTENANCE = 0x01 | 0x02 | 0x04 | 0x20
 DRAIN = 0x08 | 0x10
 TAKES_SERVERS = (2, 6)
-"""The first HAProxy whose "add server" is no experiment, and with checks (its management guide)."""
+"""The first HAProxy version whose "add server" is stable and supports health checks (see the
+management guide)."""
 HASHES = ("source", "uri", "url_param", "hdr", "rdp-cookie", "hash")
-"""Algorithms that are static with `hash-type map-based`, the default, and dynamic with another."""
+"""Balancing algorithms that are static with `hash-type map-based` (the default), and dynamic with
+other hash types."""
 STATIC = "dynamic load balancing"
-"""Part of every release's refusal to add a server to a backend with a static algorithm."""
+"""Text in the error that every HAProxy version returns when a server is added to a backend with a
+static algorithm."""
 _VERSION = re.compile(r"^Version: (\d+)\.(\d+)", re.MULTILINE)
-STOPPED = 0  # of srv_op_state; 1 to 3 are starting, running, stopping: all take traffic
+STOPPED = 0  # srv_op_state; 1 to 3 (starting, running, stopping) all receive traffic
 
 
 def read_commands(backend: str) -> str:
-    """One line with all questions; type 6 is "backend and servers", -1 "all of them"."""
+    """Return one command line that queries a backend's server state, statistics and version.
+
+    In `show stat`, type 6 selects the backend and its servers, and -1 selects all servers.
+    """
     return f"show servers state {backend}; show stat {backend} 6 -1; show info"
 
 
 def refused_command(backend: str) -> str:
-    """Return an order to add a server that HAProxy never carries out, for the reason it gives."""
+    """Return an invalid `add server` command whose error shows whether the algorithm is static."""
     return f"add server {backend}/pawl-asks 127.0.0.1:1 pawl-only-asks"
 
 
 def algorithm(text: str) -> str:
-    """Return how the backend balances, in the words of `balance`; "" where that is not told."""
+    """Return the backend's `balance` algorithm, or "" if HAProxy does not report it."""
     rows = _table(text, "# pxname,", ",")
     return next((row.get("algo") or "" for row in rows if row["svname"] == "BACKEND"), "")
 
 
 def parse(text: str, backend: str, hosts: Sequence[HostConfig]) -> tuple[BalancerMember, ...]:
-    """Members in the balancer's order. Raises `Unreachable` for an answer that is none."""
+    """Return the servers of a backend, in the order in which HAProxy lists them.
+
+    Raises:
+        Unreachable: The response cannot be parsed.
+    """
     try:
         return _members(text, backend, hosts)
     except (KeyError, ValueError, TypeError, csv.Error) as error:  # short rows hold None
-        raise Unreachable(f"HAProxy's answer cannot be read: {text.strip()[:200]}") from error
+        raise Unreachable(f"cannot parse HAProxy's response: {text.strip()[:200]}") from error
 
 
 def given(text: str, name: str) -> int | None:
-    """Sessions that the server has had so far; None where it is not in the answer."""
+    """Return a server's cumulative session count, or None if HAProxy does not report it."""
     row = next((r for r in _table(text, "# pxname,", ",") if r["svname"] == name), {})
-    told = row.get("stot") or ""
-    return int(told) if told.isdecimal() else None
+    total = row.get("stot") or ""
+    return int(total) if total.isdecimal() else None
 
 
 def _members(text: str, backend: str, hosts: Sequence[HostConfig]) -> tuple[BalancerMember, ...]:
@@ -86,7 +96,7 @@ def _table(text: str, header: str, separator: str) -> list[dict[str, str]]:
     lines = text.splitlines()
     start = next((i for i, line in enumerate(lines) if line.startswith(header)), None)
     if start is None:
-        raise Unreachable(f"HAProxy's answer cannot be read: {text.strip()[:200]}")
+        raise Unreachable(f"cannot parse HAProxy's response: {text.strip()[:200]}")
     block: list[str] = [lines[start].removeprefix("# ")]
     for line in lines[start + 1 :]:
         if not line.strip():
@@ -103,5 +113,5 @@ def _admin(bits: int) -> Literal["ready", "drain", "maint"]:
 
 def _check(bits: int, operational: int) -> Literal["up", "down", "unknown"]:
     if bits & MAINTENANCE:
-        return "unknown"  # not checked meanwhile
+        return "unknown"  # health checks are suspended during maintenance
     return "down" if operational == STOPPED else "up"

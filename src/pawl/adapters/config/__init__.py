@@ -1,4 +1,4 @@
-"""pawl.yaml: reading it with all its mistakes at once, its schema, its reference, a first draft."""
+"""Loads and validates pawl.yaml, and generates its schema, reference page and initial draft."""
 
 from pawl.adapters.config.find import find_config, find_config_if_any
 from pawl.adapters.config.load import load_config

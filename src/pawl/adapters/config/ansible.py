@@ -23,9 +23,9 @@ from pawl.model.errors import ConfigError
 MOST = 20_000
 """The limit on groups and hosts. YAML aliases and host ranges can make a small file huge."""
 MAX_DEPTH = 100
-"""The limit on nested groups, which also ends a cycle."""
+"""The maximum nesting depth of inventory groups, which also stops cycles."""
 BASTION = "bastion"
-"""kubespray's group with the host that leads to all others (its docs/ansible/inventory.md)."""
+"""The kubespray inventory group that contains the SSH jump host (docs/ansible/inventory.md)."""
 _YAML_SUFFIXES = (".yml", ".yaml", ".json")
 _IGNORED = re.compile(
     r"\..*|group_vars|host_vars|vars_plugins|artifacts|credentials"
@@ -34,7 +34,7 @@ _IGNORED = re.compile(
 """Entries of an inventory directory that Ansible's defaults or kubespray's ansible.cfg skip."""
 _SECTION = re.compile(r"\[([\w.-]+)(?::(children|vars|hosts))?\]")
 _YAML = re.compile(r"^[\w.-]+:\s*$", re.MULTILINE)
-"""A group of a YAML inventory; Ansible takes one without a suffix too."""
+"""Matches a group in a YAML inventory. Ansible also accepts such files without an extension."""
 _PORT = re.compile(r"(?:\[([0-9a-fA-F:]+)\]|((?:[^:\[\]]|\[[^\]]*\])+)):([0-9]+)")
 _RANGE = re.compile(r"\[(?:([0-9]*):([0-9]+)|([a-zA-Z]):([a-zA-Z]))(?::([1-9][0-9]*))?\]")
 _LITERAL = re.compile(r"""(?:"(.*)"|'(.*)'|([0-9]+))\s*(?:#.*)?""")
@@ -67,7 +67,7 @@ def read(path: Path) -> tuple[Listed, ...]:
         for source in _sources(path):
             inventory.load(source)
         if not inventory.hosts:
-            raise ConfigError(str(path), [f"names no host; {_EXPORT}"])
+            raise ConfigError(str(path), [f"contains no hosts; {_EXPORT}"])
         return inventory.resolve()
 
 
@@ -93,7 +93,7 @@ def _variable_files(path: Path) -> Iterator[Path]:
 
 
 class _VariableDirectory:
-    """`group_vars` or `host_vars`."""
+    """Loads variables from a `group_vars` or `host_vars` directory."""
 
     def __init__(self, path: Path) -> None:
         self._entries = {entry.name: entry for entry in path.iterdir()} if path.is_dir() else {}
@@ -145,9 +145,7 @@ class _Inventory:
         elif not dynamic:
             self._load_ini(path, text)
         if dynamic:
-            problem = (
-                f"is a dynamic inventory, which pawl does not run, so it names no host; {_EXPORT}"
-            )
+            problem = f"is a dynamic inventory, which pawl does not run; {_EXPORT}"
             raise ConfigError(str(path), [problem])
 
     def _load_yaml(self, groups: Mapping[Any, Any]) -> None:

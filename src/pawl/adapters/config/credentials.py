@@ -1,8 +1,8 @@
-"""Whether the files that pawl.yaml names hold what they should: keys, certificates, known hosts.
+"""Validates the keys, certificates and known_hosts files that pawl.yaml refers to.
 
-A path that is wrong is told with the other mistakes (`semantics`); here each file that is there is
-opened as it will be used, so that a key with a passphrase or a certificate of another key is one of
-the mistakes too, and not a failure in the middle of a reading.
+Incorrect paths are reported by other checks. This module opens each existing file the way pawl will
+use it. A passphrase-protected key or a mismatched certificate is therefore reported as a
+configuration error, instead of failing later while pawl reads the cluster.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pawl.probes.kubeconfig import current, expired
 
 
 def problems_of(data: Mapping[str, Any], base: Path) -> Iterator[str]:
-    """One sentence for each file that cannot be used. A file that is not there is passed over."""
+    """Yield an error message for each unusable credential file. Missing files are skipped."""
     ssh = _there(data, "ssh", base)
     if key := ssh.get("key"):
         yield from _ssh_key(key)
@@ -35,7 +35,7 @@ def problems_of(data: Mapping[str, Any], base: Path) -> Iterator[str]:
 
 
 def _there(data: Mapping[str, Any], name: str, base: Path) -> dict[str, Path]:
-    """Return the files of a section that exist."""
+    """Return the existing credential files of a pawl.yaml section, by setting name."""
     section = data.get(name)
     if not isinstance(section, Mapping):
         return {}
@@ -48,7 +48,7 @@ def _there(data: Mapping[str, Any], name: str, base: Path) -> dict[str, Path]:
 
 
 def _ssh_key(path: Path) -> Iterator[str]:
-    import asyncssh  # a third of the start of commands that never come here
+    import asyncssh  # imported lazily: it would take a third of other commands' startup time
 
     try:
         asyncssh.read_private_key(path)
@@ -59,8 +59,8 @@ def _ssh_key(path: Path) -> Iterator[str]:
             yield _locked(path)
         else:
             yield (
-                f"ssh.key: {path} is no private key of SSH ({error}); name the private key, "
-                "not the .pub beside it"
+                f"ssh.key: {path} is not an SSH private key ({error}); specify the private key, "
+                "not the .pub file"
             )
     except OSError as error:
         yield f"ssh.key: {path} cannot be read: {error.strerror}"
@@ -68,8 +68,8 @@ def _ssh_key(path: Path) -> Iterator[str]:
 
 def _locked(path: Path) -> str:
     return (
-        f"ssh.key: {path} is locked by a passphrase, and nobody is there to type it when a run is "
-        "gone on with; name a key of pawl's own without one (`ssh-keygen -t ed25519 -N ''`)"
+        f"ssh.key: {path} is protected by a passphrase, which pawl cannot prompt for when a run "
+        "resumes; use a dedicated key without a passphrase (`ssh-keygen -t ed25519 -N ''`)"
     )
 
 
@@ -80,8 +80,8 @@ def _known_hosts(path: Path) -> Iterator[str]:
         asyncssh.read_known_hosts(str(path))
     except (ValueError, OSError) as error:
         yield (
-            f"ssh.known_hosts: {path} cannot be read as known hosts ({error}); fill it with "
-            "`ssh-keyscan HOST`, and compare the keys"
+            f"ssh.known_hosts: {path} is not a valid known_hosts file ({error}); populate it with "
+            "`ssh-keyscan HOST` and verify the keys"
         )
 
 
@@ -96,20 +96,23 @@ def _authority(where: str, path: Path) -> Iterator[str]:
     try:
         ssl.create_default_context(cafile=str(path))
     except (ssl.SSLError, OSError) as error:
-        yield f"{where}: {path} holds no certificate ({_plainly(error)}); name a PEM file"
+        yield f"{where}: {path} contains no certificate ({_plainly(error)}); specify a PEM file"
 
 
 def _pair(section: str, cert: Path, key: Path) -> Iterator[str]:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the default reads all authorities: 50 ms
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the default context loads all CAs: 50 ms
     try:
         context.load_cert_chain(cert, key, password=_no_passphrase)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
-            yield f"{section}.key: {key} is not the key of the certificate {cert}; name its own"
+            yield (
+                f"{section}.key: {key} does not match the certificate {cert}; specify the "
+                "matching key"
+            )
         else:
             yield (
-                f"{section}.cert: {cert} with {key} is no certificate with its key, without a "
-                f"passphrase ({_plainly(error)}); name PEM files"
+                f"{section}.cert: {cert} and {key} are not a certificate and an unencrypted "
+                f"private key ({_plainly(error)}); specify PEM files"
             )
     except OSError as error:
         yield f"{section}.cert: {cert} or {key} cannot be read: {error.strerror}"
@@ -119,11 +122,11 @@ def _pair(section: str, cert: Path, key: Path) -> Iterator[str]:
 
 
 def _no_passphrase() -> str:
-    """OpenSSL would ask the terminal."""
+    """Return an empty passphrase, so that OpenSSL does not prompt on the terminal."""
     return ""
 
 
 def _plainly(error: OSError) -> str:
-    """OpenSSL names its reasons, but for "this is no PEM at all"."""
+    """Return OpenSSL's error reason in plain words. It gives none for a file that is not PEM."""
     reason = getattr(error, "reason", None) or "not PEM"
     return str(reason).replace("_", " ").lower()

@@ -1,4 +1,4 @@
-"""A first pawl.yaml from a kubeconfig and a list of hosts. What it cannot know it says so."""
+"""Generates an initial pawl.yaml from a kubeconfig and a host list, with TODOs for the rest."""
 
 from __future__ import annotations
 
@@ -21,19 +21,25 @@ ROLES = get_args(Role)
 
 
 def hosts_from(data: bytes, where: str) -> tuple[HostConfig, ...]:
-    """Lines of "name,address,role+role[,pool]"; `#` begins a comment. All mistakes at once."""
+    """Parse a host list with lines of the form "name,address,role+role[,pool]".
+
+    Lines that start with `#` are comments. `where` names the file in error messages.
+
+    Raises:
+        ConfigError: The list is empty or invalid. All invalid lines are reported together.
+    """
     hosts: list[HostConfig] = []
     problems: list[str] = []
-    try:  # what a spreadsheet or PowerShell saves begins with a byte order mark
+    try:  # spreadsheets and PowerShell write a byte order mark
         rows = list(csv.reader(io.StringIO(utf8(data).decode("utf-8-sig"))))
     except (Unparsable, UnicodeDecodeError, csv.Error) as error:
-        raise ConfigError(where, [f"is no text in UTF-8: {error}"]) from error
+        raise ConfigError(where, [f"is not UTF-8 text: {error}"]) from error
     for number, row in enumerate(rows, start=1):
         cells = [c.strip() for c in row]
         if not any(cells) or cells[0].startswith("#"):
             continue
         if len(cells) not in (3, 4) or not all(cells[:3]):
-            problems.append(f"line {number}: write name,address,role+role[,pool]")
+            problems.append(f"line {number}: expected name,address,role+role[,pool]")
             continue
         roles = tuple(cells[2].split("+"))
         problems += [
@@ -50,17 +56,17 @@ def hosts_from(data: bytes, where: str) -> tuple[HostConfig, ...]:
             )
         )
     if problems and b"current-context:" in data:
-        problems = [f"is a kubeconfig and no list of hosts: pawl init --kubeconfig {where}"]
+        problems = [f"is a kubeconfig, not a host list; run pawl init --kubeconfig {where}"]
     if not hosts and not problems:
-        problems.append("names no host; write one name,address,role+role[,pool] a line")
+        problems.append("contains no hosts; add one name,address,role+role[,pool] per line")
     if problems:
         raise ConfigError(where, problems)
     return tuple(hosts)
 
 
 def text_of(data: Mapping[str, Any], notes: Sequence[str]) -> str:
-    """Return pawl.yaml with these sections, and the notes as comments before them."""
-    said = "".join(
+    """Return the text of a pawl.yaml with the given sections, preceded by `notes` as comments."""
+    comments = "".join(
         textwrap.fill(note, 98, initial_indent="# - ", subsequent_indent="#   ") + "\n"
         for note in notes
     )
@@ -68,7 +74,7 @@ def text_of(data: Mapping[str, Any], notes: Sequence[str]) -> str:
     head = yaml.safe_dump({"cluster": data["cluster"]})
     rest = {key: value for key, value in data.items() if key not in ("cluster", "hosts")}
     sections = yaml.safe_dump(rest, sort_keys=False, width=1 << 20)
-    return f"# Written by `pawl init`.\n{said}{head}hosts:\n{hosts}{sections}"
+    return f"# Written by `pawl init`.\n{comments}{head}hosts:\n{hosts}{sections}"
 
 
 def _line(host: Mapping[str, Any]) -> str:
@@ -78,15 +84,15 @@ def _line(host: Mapping[str, Any]) -> str:
 
 
 TODO = (
-    "TODO ssh: a key of pawl's own, without a passphrase: nobody is there to type it",
-    "TODO etcd: a client certificate that etcd's CA has signed",
-    "backup: a plan that touches etcd needs a place for snapshots",
+    "TODO ssh: use a dedicated key without a passphrase, because pawl runs unattended",
+    "TODO etcd: provide a client certificate signed by the etcd CA",
+    "backup: plans that change etcd need a directory for snapshots",
 )
 BALANCER = "TODO load_balancer: {host: NAME}, the HAProxy host, with the role load-balancer above"
 
 
 def draft(kubeconfig: Path, hosts: Sequence[HostConfig], cluster: str, endpoint: str) -> str:
-    """Return the text of a pawl.yaml, with TODO where a person must add something."""
+    """Return an initial pawl.yaml, with TODO comments for the settings that the user must add."""
     balancers = [h.name for h in hosts if "load-balancer" in h.roles]
     pki = {"ca": "pki/etcd-ca.crt", "cert": "pki/etcd-client.crt", "key": "pki/etcd-client.key"}
     data = {

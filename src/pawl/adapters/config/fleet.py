@@ -1,4 +1,4 @@
-"""fleet.yaml -> Fleet, with all mistakes in one ConfigError, and the files of its clusters."""
+"""Loads and validates fleet.yaml, and finds the pawl.yaml of each cluster in the fleet."""
 
 from __future__ import annotations
 
@@ -18,8 +18,13 @@ from pawl.model.settings.fleet import Fleet
 
 
 def load_fleet(path: Path) -> Fleet:
-    """Return what a fleet.yaml says, its clusters as the absolute paths of their files. A pawl.yaml
-    is a fleet of one. Raises ConfigError with one sentence for each mistake."""
+    """Load a fleet.yaml and resolve its cluster patterns to absolute file paths.
+
+    A pawl.yaml is accepted as a fleet with a single cluster.
+
+    Raises:
+        ConfigError: The file is invalid. All errors are reported together.
+    """
     with invalid_values_as_errors(path):
         return _parse_fleet(read(path), path)
 
@@ -36,7 +41,7 @@ def _parse_fleet(data: object, path: Path) -> Fleet:
         problems += _approvers(data)
         problems += _bind_nothing(data)
         problems += (
-            f"skip[{index}].reason: is empty; say why, for who looks at the fleet"
+            f"skip[{index}].reason: is empty; explain why the cluster is skipped"
             for index, each in enumerate(semantics.listed(data.get("skip")))
             if isinstance(each, Mapping) and each.get("reason") == ""
         )
@@ -50,8 +55,12 @@ def _parse_fleet(data: object, path: Path) -> Fleet:
 
 
 def together(files: Sequence[Path]) -> Fleet:
-    """Return several files as one fleet. Raises ConfigError where they differ in more than their
-    clusters: who may approve in one would approve in all."""
+    """Load several fleet.yaml or pawl.yaml files and merge them into one fleet.
+
+    Raises:
+        ConfigError: The files differ in anything but their clusters. Otherwise, an approver in one
+            file could approve plans for all clusters.
+    """
     fleets = {file: load_fleet(file) for file in files}
     rules = {file: msgspec.structs.replace(f, clusters=()) for file, f in fleets.items()}
     first = rules[files[0]]
@@ -59,8 +68,8 @@ def together(files: Sequence[Path]) -> Fleet:
         raise ConfigError(
             str(others[0]),
             [
-                f"page, waves, window, freeze, skip: differ from those of {files[0]}, and would "
-                "hold for all clusters of one page; name the clusters in one fleet.yaml"
+                f"page, waves, window, freeze, skip: differ from those of {files[0]}, but one web "
+                "UI applies them to all its clusters; list the clusters in a single fleet.yaml"
             ],
         )
     clusters = tuple(c for fleet in fleets.values() for c in fleet.clusters)
@@ -68,22 +77,29 @@ def together(files: Sequence[Path]) -> Fleet:
 
 
 def clusters_of(fleet: Fleet) -> dict[str, Path]:
-    """Return the file of each cluster by the cluster's name, which is read though the file has
-    other mistakes. Raises ConfigError for a name that two have."""
+    """Return the pawl.yaml path of each cluster by cluster name, even if the file is invalid.
+
+    Raises:
+        ConfigError: Two clusters have the same name.
+    """
     found: dict[str, Path] = {}
-    mistakes: dict[str, str] = {}
+    load_errors: dict[str, str] = {}
     for file in map(Path, fleet.clusters):
-        name, mistake = _name(file)
+        name, load_error = _name(file)
         if name in found:
-            twice = f"cluster: `{name}` is also the name in {found[name]}"
-            raise ConfigError(str(file), [twice, *filter(None, (mistakes[name], mistake))])
-        found[name], mistakes[name] = file, mistake
+            duplicate = f"cluster: `{name}` is also the name in {found[name]}"
+            raise ConfigError(
+                str(file), [duplicate, *filter(None, (load_errors[name], load_error))]
+            )
+        found[name], load_errors[name] = file, load_error
     return found
 
 
 def stores_of(fleet: Fleet) -> set[str]:
-    """Return the databases in which the clusters' journals lie, "" for files of their own. A
-    pawl.yaml with a mistake names none: only its cluster waits until that is mended."""
+    """Return the databases that store the clusters' journals; "" represents local files.
+
+    Clusters with an invalid pawl.yaml are skipped, so that the error blocks only that cluster.
+    """
     found = set[str]()
     for file in fleet.clusters:
         with suppress(ConfigError):
@@ -92,17 +108,20 @@ def stores_of(fleet: Fleet) -> set[str]:
 
 
 def _name(file: Path) -> tuple[str, str]:
-    """Return the name of a cluster, that of its directory where the file does not tell it, and what
-    is wrong with the file: it may be why a name is another than what stands there."""
+    """Return a cluster's name and the error in its pawl.yaml, if any.
+
+    If the name cannot be read from the file, the directory name is used. The error may explain why
+    the name differs from the one in the file.
+    """
     try:
-        config, mistake = load_known(file)
-        return config.cluster, mistake
+        config, load_error = load_known(file)
+        return config.cluster, load_error
     except ConfigError as error:
         return file.resolve().parent.name, str(error)
 
 
 def _files(patterns: tuple[str, ...], base: Path) -> tuple[tuple[str, ...], list[str]]:
-    """Return the files that patterns name, each once, and a sentence for each that names none."""
+    """Return the distinct files that match the patterns, and an error per unmatched pattern."""
     found: dict[str, None] = {}
     unknown = []
     for index, pattern in enumerate(patterns):
@@ -110,7 +129,7 @@ def _files(patterns: tuple[str, ...], base: Path) -> tuple[tuple[str, ...], list
         root = Path(place.anchor)
         files = sorted(root.glob(str(place.relative_to(root))))
         if not files:
-            unknown.append(f"clusters[{index}]: no file is at {place}; correct the path")
+            unknown.append(f"clusters[{index}]: no file matches {place}; correct the path")
         found.update(dict.fromkeys(str(f) for f in files))
     return tuple(found), unknown
 
@@ -120,30 +139,31 @@ def _waves(waves: list[Any]) -> Iterator[str]:
     for index, wave in enumerate(w for w in waves if isinstance(w, Mapping)):
         name, after = str(wave.get("name")), str(wave.get("after") or "")
         if name in known:
-            yield f"waves[{index}].name: `{name}` is also another's; give each its own"
+            yield f"waves[{index}].name: `{name}` is already used; give each wave a unique name"
         if after and after not in known:
-            near = structure.nearest(after, known)
-            yield f"waves[{index}].after: no wave above is named `{after}`; {near}"
+            suggestion = structure.nearest(after, known)
+            yield f"waves[{index}].after: no earlier wave is named `{after}`; {suggestion}"
         known.append(name)
 
 
 def _approvers(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield each wave with approvers of whom the page knows nothing."""
+    """Yield an error for each wave with an approver that is not listed in `page.approve`."""
     known = semantics.listed(semantics.section(data, "page").get("approve"))
     for index, wave in enumerate(semantics.listed(data.get("waves"))):
         named = semantics.listed(wave.get("approve")) if isinstance(wave, Mapping) else []
-        if strangers := [str(g) for g in named if g not in known]:
+        if unknown_groups := [str(g) for g in named if g not in known]:
             yield (
-                f"waves[{index}].approve: `{strangers[0]}` does not stand in page.approve, which "
-                "this narrows; add it there"
+                f"waves[{index}].approve: `{unknown_groups[0]}` is not listed in page.approve, "
+                "and a "
+                "wave can only restrict that list; add it there"
             )
 
 
 def _bind_nothing(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield each schedule that would hold nothing back: only a campaign asks for the fleet's."""
+    """Yield an error if a fleet has windows or freezes but no waves: only campaigns apply them."""
     for key in ("window", "freeze"):
         if data.get(key) and not data.get("waves"):
             yield (
-                f"{key}: binds no cluster without `waves`; add waves, or write it into each "
+                f"{key}: has no effect without `waves`; add waves, or set it in each "
                 f"pawl.yaml as policy.{key}"
             )

@@ -1,7 +1,6 @@
-"""A pawl.yaml that may have mistakes, for who looks at many clusters.
+"""Loads an invalid pawl.yaml far enough to find the cluster's name and journal.
 
-Its name, and where its journal lies, are known all the same. So a campaign knows how that cluster
-stands, and only this one waits until the file is mended.
+A fleet campaign can then still read the cluster's status, and the error blocks only that cluster.
 """
 
 from __future__ import annotations
@@ -24,36 +23,45 @@ _LINE = re.compile(
 
 
 def load_known(path: Path) -> tuple[Config, str]:
-    """Return what a file says, and "". Of one with mistakes return a config that leads to the
-    journal and to nothing else, and the mistakes as a sentence. Raises ConfigError where the file
-    does not even tell that."""
+    """Load a pawl.yaml that may be invalid.
+
+    Returns:
+        The configuration and an error message, which is "" for a valid file. For an invalid file,
+            the configuration contains only the cluster name and the journal location.
+
+    Raises:
+        ConfigError: Not even the cluster name can be read.
+    """
     try:
         return load_config(path, offline=True), ""
     except ConfigError as error:
         if (config := _journal(path, error.was if isinstance(error, Renamed) else "")) is None:
             raise
         more = f" (and {len(error.problems) - 1} more)" if error.problems[1:] else ""
-        return config, f"{path} has a mistake: {error.problems[0]}{more}."
+        return config, f"{path} is invalid: {error.problems[0]}{more}."
 
 
 def _journal(path: Path, was: str) -> Config | None:
-    """Read by lines, for the file may be no YAML: two branches that were merged badly. `was`: the
-    cluster's name while its run is not over."""
+    """Return a configuration with only the cluster name and journal location, or None.
+
+    The file is scanned line by line, because it may not be valid YAML, for example after a bad
+    merge. `previous_name` is the old name of a cluster that was renamed during an unfinished run.
+    """
     try:
         lines = _LINE.findall(path.read_text(errors="replace"))
     except OSError:
         return None
-    said = {key: value for key, _, value in lines}
-    said["cluster"] = name = was or said.get("cluster", "")
+    settings = {key: value for key, _, value in lines}
+    settings["cluster"] = name = was or settings.get("cluster", "")
     if not CLUSTER_NAME.fullmatch(name):
         return None
-    nothing = Config(
+    empty = Config(
         cluster=name,
         hosts=(),
         ssh=SshConfig(known_hosts=""),
         etcd=EtcdConfig(ca="", cert="", key=""),
         api=ApiConfig(endpoint="", kubeconfig=""),
     )
-    config = replace(nothing, **said)
+    config = replace(empty, **settings)
     state = resolved(path.parent.resolve(), config.state.replace("{cluster}", name))
     return replace(config, state=str(state))

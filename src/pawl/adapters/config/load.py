@@ -1,4 +1,4 @@
-"""pawl.yaml -> Config, with all mistakes in one ConfigError and all paths made exact."""
+"""Loads pawl.yaml into a `Config`, reporting all errors together and making paths absolute."""
 
 from __future__ import annotations
 
@@ -18,8 +18,15 @@ from pawl.model.settings.metrics import GateConfig
 
 
 def load_config(path: Path, *, offline: bool = False) -> Config:
-    """Read and check the file. `offline`: for who touches no cluster, so that neither credentials
-    nor names that resolve are asked for. Raises ConfigError with one sentence for each mistake."""
+    """Load and validate a pawl.yaml.
+
+    Args:
+        path: The configuration file.
+        offline: Skip the credential and DNS checks, for commands that do not contact the cluster.
+
+    Raises:
+        ConfigError: The file is invalid. All errors are reported together.
+    """
     with invalid_values_as_errors(path):
         config = parse_config(read(path), path, offline=offline)
         check_name(config, path)
@@ -27,7 +34,7 @@ def load_config(path: Path, *, offline: bool = False) -> Config:
 
 
 def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
-    """Return the Config of a YAML document; relative paths start at the directory of `path`."""
+    """Validate a YAML document and return its `Config`. Paths are relative to the file `path`."""
     base = path.parent.resolve()
     problems = structure.problems_of(data, Config)
     if isinstance(data, dict):
@@ -43,7 +50,7 @@ def parse_config(data: Any, path: Path, *, offline: bool = False) -> Config:
 
 
 def _with_gates(config: Config, path: Path) -> Config:
-    """Return the config with the gates of `metrics.gates_file` below those of pawl.yaml."""
+    """Merge the health checks of `metrics.gates_file` into the config; pawl.yaml overrides them."""
     metrics = config.metrics
     if metrics is None:
         return config
@@ -64,9 +71,11 @@ def _with_gates(config: Config, path: Path) -> Config:
 def _gates_of(path: Path) -> dict[str, GateConfig]:
     data = read(path) or {}
     if not isinstance(data, dict):
-        raise ConfigError(str(path), ["must hold gates by name, as `metrics.gates` does"])
+        raise ConfigError(str(path), ["must map names to health checks, like `metrics.gates`"])
     problems = [
-        f"{name}: is a number; a gate has a name" for name in data if not isinstance(name, str)
+        f"{name}: a health check name must be a string"
+        for name in data
+        if not isinstance(name, str)
     ]
     problems += [p for gate in data.values() for p in structure.problems_of(gate, GateConfig)]
     if problems:
@@ -77,12 +86,12 @@ def _gates_of(path: Path) -> dict[str, GateConfig]:
 def _over(below: GateConfig | None, above: GateConfig | None) -> GateConfig:
     if below is None or above is None:
         return above or below or GateConfig()
-    given = {
+    overrides = {
         f.name: value
         for f in msgspec.structs.fields(above)
         if (value := getattr(above, f.name)) is not None and (f.name != "enabled" or not value)
     }
-    return msgspec.structs.replace(below, **given)
+    return msgspec.structs.replace(below, **overrides)
 
 
 def _absolute(config: Config, base: Path) -> Config:

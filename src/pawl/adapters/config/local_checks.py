@@ -1,7 +1,7 @@
-"""Whether the machine that runs pawl has what pawl.yaml names: credentials, and names that resolve.
+"""Checks that the runner has the credential files in pawl.yaml and can resolve its host names.
 
-Only who reads or changes a cluster needs them. A plan that is made of a saved state, a report, the
-list of runs and a pause do not.
+Only commands that read or change a cluster need these checks. Planning from a saved state,
+generating a report, listing runs and pausing a run do not.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 
 
 def problems_of(data: Mapping[str, Any], base: Path) -> list[str]:
-    """Everything that is missing here or cannot be used, as sentences."""
+    """Return an error for each missing or unusable credential file and unresolvable host name."""
     return [*_files(data, base), *_names(data), *credentials.problems_of(data, base)]
 
 
@@ -38,10 +38,10 @@ def _files(data: Mapping[str, Any], base: Path) -> Iterator[str]:
             yield f"{where}: no file at {path}; correct the path (relative to pawl.yaml)"
             continue
         if not stat.S_ISREG(mode):
-            yield f"{where}: {path} is not a file; name the file itself"
+            yield f"{where}: {path} is not a regular file; specify the path of a file"
         elif kind == "secret" and mode & _OTHERS:
             yield (
-                f"{where}: {path} holds a secret but others may read it (mode "
+                f"{where}: {path} contains a secret but is accessible to other users (mode "
                 f"{stat.S_IMODE(mode):04o}); run `chmod 600 {path}`"
             )
 
@@ -51,8 +51,8 @@ def _names(data: Mapping[str, Any]) -> Iterator[str]:
         address = host.get("address") if isinstance(host, Mapping) else None
         if isinstance(address, str) and not _resolvable(address):
             yield (
-                f"hosts[{index}].address: `{address}` is neither an address nor a name that "
-                "resolves here; write the machine's IP address"
+                f"hosts[{index}].address: `{address}` is not an IP address and does not resolve "
+                "on this machine; use the host's IP address"
             )
     endpoint = section(data, "api").get("endpoint")
     try:
@@ -60,7 +60,10 @@ def _names(data: Mapping[str, Any]) -> Iterator[str]:
     except ValueError:
         return
     if name and not _resolvable(name):
-        yield f"api.endpoint: `{name}` does not resolve here; correct it or use an address"
+        yield (
+            f"api.endpoint: `{name}` does not resolve on this machine; correct it or use an IP "
+            "address"
+        )
 
 
 def _resolvable(name: str) -> bool:

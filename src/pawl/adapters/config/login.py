@@ -1,4 +1,4 @@
-"""How to log in to the hosts of an Ansible inventory, as pawl does: one way to all of them."""
+"""Derives SSH settings from an Ansible inventory. pawl uses the same settings for all hosts."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ from pawl.adapters.yaml_file import VAULTED
 from pawl.model.errors import ConfigError
 
 CLUSTER = frozenset(("kube_control_plane", "kube_node", "etcd", "kube-master", "kube-node"))
-"""kubespray's groups of machines, the last two by their old names. Others that an inventory lists,
-such as file servers, are none of the cluster's."""
+"""The kubespray inventory groups that contain cluster hosts; the last two are legacy names.
+
+Hosts in other groups, such as file servers, are not part of the cluster.
+"""
 _NOT_BY_SSH = ("local", "winrm", "psrp")
 # In each pair, Ansible prefers the variable that is specific to its SSH plugin.
 _USERS, _PORTS = ("ansible_ssh_user", "ansible_user"), ("ansible_ssh_port", "ansible_port")
@@ -26,15 +28,19 @@ _KEYS = ("ansible_ssh_private_key_file", "ansible_private_key_file")
 _ARGUMENTS = ("ansible_ssh_args", "ansible_ssh_common_args", "ansible_ssh_extra_args")
 _UNRESOLVED = re.compile(r"\{[{%]|" + re.escape(VAULTED))
 _SSH = "46AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W:w:"
-"""Options of ssh(1), with a colon after those that have a value."""
+"""The options of ssh(1) in getopt syntax: a colon follows each option that takes a value."""
 _USER = r"[A-Za-z_][A-Za-z0-9._-]{0,63}"
 _JUMP = rf"({_USER}@)?[A-Za-z0-9][A-Za-z0-9.:_-]{{0,252}}"
 
 
 class Login(msgspec.Struct, frozen=True, kw_only=True):
-    """User, port, jump host and key as `ssh` of pawl.yaml has them; "" and 0 for what is not
-    said. `outside`: a host that Ansible reaches by another address than the cluster does (`ip`), as
-    `ssh -J` names it. `encrypted`: variable files that were skipped because they are encrypted."""
+    """SSH settings, as in the `ssh` section of pawl.yaml. Unset values are "" or 0.
+
+    Attributes:
+        outside: A host whose Ansible address differs from its cluster address (`ip`), in the format
+            of `ssh -J`.
+        encrypted: Variable files that were skipped because they are encrypted.
+    """
 
     user: str = ""
     port: int = 0
@@ -45,21 +51,28 @@ class Login(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def of(path: Path, given: Login, *, config: bool = False, agent: bool = False) -> Login:
-    """Return how the inventory's hosts are logged in to, with what was `given` over it. `config`:
-    OpenSSH's own configuration tells the jump host. `agent`: an SSH agent holds the key.
+    """Return the SSH settings for the hosts of an Ansible inventory.
 
-    Raises ConfigError if hosts differ, or if a value is templated or encrypted and was not given.
+    Args:
+        path: The inventory file or directory.
+        given: Settings from the command line, which override the inventory.
+        config: Whether the jump host comes from the OpenSSH client configuration.
+        agent: Whether an SSH agent provides the key.
+
+    Raises:
+        ConfigError: A setting that is not in `given` differs between hosts, is templated, or is
+            encrypted.
     """
-    listed = read(path)
+    inventory = read(path)
     hosts = [
         h
-        for h in listed
+        for h in inventory
         if BASTION not in h.groups and h.variables.get("ansible_connection") not in _NOT_BY_SSH
     ]
     hosts = [h for h in hosts if h.groups & CLUSTER] or hosts
-    gate = next((_named(h) for h in listed if BASTION in h.groups), "")
-    told = {"user": given.user, "port": str(given.port or ""), "jump host": given.jump}
-    asked: tuple[tuple[str, str, str, Callable[[Listed], str]], ...] = (
+    bastion = next((_named(h) for h in inventory if BASTION in h.groups), "")
+    values = {"user": given.user, "port": str(given.port or ""), "jump host": given.jump}
+    settings: tuple[tuple[str, str, str, Callable[[Listed], str]], ...] = (
         ("user", "--ssh-user", _USER, lambda h: _first(h, _USERS)),
         ("port", "--ssh-port", r"[0-9]{1,5}", lambda h: _first(h, _PORTS) or "22"),
         (
@@ -67,55 +80,58 @@ def of(path: Path, given: Login, *, config: bool = False, agent: bool = False) -
             "--jump, or --ssh-config",
             _JUMP,
             lambda h: (
-                ("" if config else _through(h)) or gate or ("" if config else _opaque_arguments(h))
+                ("" if config else _through(h))
+                or bastion
+                or ("" if config else _opaque_arguments(h))
             ),
         ),
     )
     problems: list[str] = []
-    for what, option, form, value_of in asked:
-        if told[what]:
+    for label, option, pattern, value_of in settings:
+        if values[label]:
             continue
         found = {value_of(h): h.name for h in hosts}
-        told[what] = next(iter(found), "")
+        values[label] = next(iter(found), "")
         if any(VAULTED in value for value in found):
-            problems.append(f"the {what} is encrypted with Ansible Vault: give {option}")
+            problems.append(f"the {label} is encrypted with Ansible Vault: pass {option}")
         elif len(found) > 1:
             each = ", ".join(f"{value or 'none'} on {name}" for value, name in found.items())
             problems.append(
-                f"hosts have different {what}s ({each}), and pawl logs in to all of them alike: "
-                f"give {option}"
+                f"hosts have different {label}s ({each}), but pawl uses the same SSH settings for "
+                f"all hosts: pass {option}"
             )
-        elif told[what] and not re.fullmatch(form, told[what]):
+        elif values[label] and not re.fullmatch(pattern, values[label]):
             problems.append(
-                f"`{told[what]}` is no {what}, and templates are not filled in: give {option}"
+                f"`{values[label]}` is not a valid {label}, and pawl does not render templates: "
+                f"pass {option}"
             )
     encrypted = tuple(dict.fromkeys(file for h in hosts for file in h.encrypted))
-    if encrypted and not told["user"] and not config and not problems:
+    if encrypted and not values["user"] and not config and not problems:
         problems.append(
-            f"the user may be set in {encrypted[0]}, which is encrypted: give --ssh-user"
+            f"the user may be set in {encrypted[0]}, which is encrypted: pass --ssh-user"
         )
     keys = {_first(h, _KEYS) for h in hosts}
     if not (given.key or agent or config) and any(map(_UNRESOLVED.search, keys)):
         problems.append(
-            "the private key path is templated or encrypted: give --ssh-key, or --ssh-agent"
+            "the private key path is templated or encrypted: pass --ssh-key, or --ssh-agent"
         )
     if problems:
         raise ConfigError(str(path), problems)
     key = keys.pop() if len(keys) == 1 else ""
-    there = os.path.isfile(os.path.expanduser(key))  # "~" of somebody unknown stays
-    apart = (_named(h) for h in hosts if h.variables.get("ip", "") not in ("", _address(h)))
+    key_exists = os.path.isfile(os.path.expanduser(key))  # an unknown ~user is left unexpanded
+    external = (_named(h) for h in hosts if h.variables.get("ip", "") not in ("", _address(h)))
     return Login(
-        user=told["user"],
-        port=int(told["port"] or 0),
-        jump=told["jump host"],
-        key=key * there,
-        outside=next((name for name in apart if not _UNRESOLVED.search(name)), ""),
+        user=values["user"],
+        port=int(values["port"] or 0),
+        jump=values["jump host"],
+        key=key * key_exists,
+        outside=next((name for name in external if not _UNRESOLVED.search(name)), ""),
         encrypted=encrypted,
     )
 
 
 def _named(host: Listed) -> str:
-    """Return the host as `ssh -J` names it."""
+    """Return a host in the format of `ssh -J`: [user@]address[:port]."""
     user, port = _first(host, _USERS), _first(host, _PORTS)
     return f"{user}@" * bool(user) + _address(host) + f":{port}" * bool(port)
 
@@ -125,8 +141,10 @@ def _address(host: Listed) -> str:
 
 
 def _through(host: Listed) -> str:
-    """Return the jump host in ssh's arguments as `ssh -J` names it; the whole command where another
-    program makes the connection, and "" where nothing does."""
+    """Return the jump host in a host's SSH arguments, in the format of `ssh -J`, or "" if none.
+
+    If a ProxyCommand is anything other than `ssh -W`, return the entire command.
+    """
     for name, value in _options(" ".join(host.variables.get(n, "") for n in _ARGUMENTS))[0]:
         key, command = [*re.split("[ =]+", value, maxsplit=1), ""][:2]
         if name == "-J":
@@ -138,11 +156,11 @@ def _through(host: Listed) -> str:
         if key.lower() == "proxycommand":
             program, _, arguments = command.partition(" ")
             options, names = _options(arguments)
-            told = dict(options)
-            if PurePath(program).name != "ssh" or "-W" not in told or not names:
+            flags = dict(options)
+            if PurePath(program).name != "ssh" or "-W" not in flags or not names:
                 return command
-            user = f"{told['-l']}@" if "-l" in told else ""
-            return user + names[0] + (f":{told['-p']}" if "-p" in told else "")
+            user = f"{flags['-l']}@" if "-l" in flags else ""
+            return user + names[0] + (f":{flags['-p']}" if "-p" in flags else "")
     return ""
 
 
@@ -153,7 +171,7 @@ def _opaque_arguments(host: Listed) -> str:
 
 
 def _options(arguments: str) -> tuple[list[tuple[str, str]], list[str]]:
-    """Return the options of an `ssh` command with their values, and the other words."""
+    """Split `ssh` arguments into (option, value) pairs and positional arguments."""
     try:
         return getopt.gnu_getopt(shlex.split(arguments), _SSH)
     except (ValueError, getopt.GetoptError):

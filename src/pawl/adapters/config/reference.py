@@ -1,7 +1,7 @@
-"""docs/configuration.md and the JSON Schema, both made from the structs.
+"""Generates docs/configuration.md and the JSON Schema from the settings structs.
 
-A section's docstring is its text, a string under a field is that field's meaning; so a setting
-cannot be added without its documentation following (a test compares the page with this).
+A struct's docstring describes its section, and the docstring below a field describes that setting.
+A test compares the committed page with this output, so every new setting is documented.
 """
 
 from __future__ import annotations
@@ -19,14 +19,15 @@ from pawl.model.settings.config import Config
 INTRO = """\
 # Configuration
 
-`pawl.yaml` tells pawl where a cluster is and how to upgrade it. `pawl init` writes it from what the
-cluster itself tells, in [seconds](kubeadm.md#from-nothing-to-a-plan). `pawl config check`
-lists all mistakes in it at once. For an editor, `pawl config schema > pawl.schema.json` writes its
-JSON Schema; name that in pawl.yaml: `# yaml-language-server: $schema=pawl.schema.json`.
+`pawl.yaml` describes how to reach a cluster and how to upgrade it. `pawl init` generates the file
+[from the live cluster](kubeadm.md#from-nothing-to-a-plan), and `pawl config check` reports all
+errors in it at once. For validation in your editor, run `pawl config schema > pawl.schema.json` and
+add this comment to pawl.yaml: `# yaml-language-server: $schema=pawl.schema.json`.
 
-It is found by `--config`, else by `$PAWL_CONFIG`, else as `./pawl.yaml`. Local paths are relative
-to the file, `~` is your home. Secrets never stand in it, only the paths of the files that hold
-them, and those must be readable by their owner alone. Durations are seconds, sizes bytes.
+pawl uses the file given with `--config`, then `$PAWL_CONFIG`, then `./pawl.yaml`. Local paths are
+relative to the file, and `~` is your home directory. The file never contains secrets. It contains
+the paths of secret files, which must be readable only by their owner. Durations are in seconds and
+sizes are in bytes.
 
 ```yaml
 cluster: shop
@@ -42,40 +43,40 @@ load_balancer: {host: lb}
 backup: {directory: backups}
 ```
 
-Keys, certificates and known hosts are opened as they will be used: a key with a passphrase, or one
-that belongs to another certificate, is a mistake too.
+pawl also validates the contents of key, certificate and known_hosts files. For example, it reports
+a key that has a passphrase or does not match its certificate.
 
-A mistake is told with its place, what is wrong, and how to fix it:
+Each error names the setting, the problem and the fix:
 
 ```
 $ pawl config check
 pawl: pawl.yaml:
   - ssh.prot: unknown key; did you mean `port`?
-  - api.endpoint: `http://198.18.0.10:6443` is not https; pawl speaks only TLS to the API, write …
+  - api.endpoint: `http://198.18.0.10:6443` is not https; pawl requires TLS for the API, use …
 ```
 
 ## What pawl expects of a cluster
 
-- **Every host**: Linux with systemd, reached by SSH. `ssh.user` is root, or may run any command by
-  `sudo` without a password and without a terminal, as below. The login shell is bash, dash, zsh or
-  another one that reads commands as `sh` does, and its files print nothing where there is no
-  terminal. `pawl config check --hosts` tries all this.
-- **etcd, API servers, controllers, kubelets**: static pods and a kubelet from a package, as
-  [kubeadm](kubeadm.md) makes them; or systemd units that start a plain file, as
-  [kubespray](kubespray.md) has them; or systemd units as below, with a link to the program and a
-  file for its flags.
-- **kube-proxy**: the same, where it runs on the hosts; kubeadm's DaemonSet is upgraded by kubeadm,
-  any other is left to its owner.
-- **etcd members**: TLS for their clients, and a client certificate.
-- **Several API servers**: a load balancer before them. Of HAProxy: a runtime socket with the level
-  admin, and `socat` on its host. There are other [kinds](#load_balancer).
-- **Machines that are to be replaced**: a provider of machines: Terraform or OpenTofu, or Auto
-  Scaling groups of [AWS](aws.md) ([how to add one](extending.md#a-cloud)).
+- **Every host** runs Linux with systemd and is reachable over SSH. `ssh.user` is root, or can run
+  any command with `sudo` without a password or a terminal, as shown below. The login shell is bash,
+  dash, zsh or another `sh`-compatible shell, and its startup files print nothing in non-interactive
+  sessions. `pawl config check --hosts` verifies these requirements.
+- **etcd, API servers, controllers and kubelets** are installed in one of three ways: as static pods
+  with a packaged kubelet ([kubeadm](kubeadm.md)); as systemd units that run a regular file
+  ([kubespray](kubespray.md)); or as systemd units that run the binary through a symlink and read
+  their flags from a file, as shown below.
+- **kube-proxy** has the same requirements if it runs directly on the hosts. kubeadm upgrades its
+  own kube-proxy DaemonSet. pawl does not upgrade any other kube-proxy DaemonSet.
+- **etcd members** serve clients over TLS, and you have a client certificate.
+- **Multiple API servers** are behind a load balancer. HAProxy needs a runtime socket with
+  `level admin`, and `socat` on its host. [Other load balancers](#load_balancer) are also supported.
+- **Replacing machines** requires a machine provider: Terraform, OpenTofu, or [AWS](aws.md) Auto
+  Scaling groups. You can also [add a provider](extending.md#a-cloud).
 
 ```
-# /etc/sudoers.d/pawl. Each change is logged as a command of its own; what pawl reads often
-# comes through one `/bin/sh` that stays open, and only its start is logged.
-# sudo-rs (Ubuntu since 25.10) knows the first line alone, and needs no other.
+# /etc/sudoers.d/pawl. sudo logs each change as a separate command. Frequent reads go through
+# one long-running `/bin/sh`, so only the start of that shell is logged.
+# sudo-rs (Ubuntu since 25.10) supports only the first line and does not need the second.
 ops ALL=(root) NOPASSWD: ALL
 Defaults:ops !requiretty
 ```
@@ -89,14 +90,14 @@ Restart=always
 TimeoutStopSec=75
 ```
 
-The names of these files, of the variable and of the units are settings of [`layout`](#layout).
+You can change the names of these files, the variable and the units in [`layout`](#layout).
 
-All that follows is made from the code by `pawl config reference`.
+The rest of this page is generated from the source code by `pawl config reference`.
 """
 
 
 def json_schema() -> dict[str, Any]:
-    """JSON Schema 2020-12 of pawl.yaml."""
+    """Return the JSON Schema (draft 2020-12) of pawl.yaml."""
     schema = msgspec.json.schema(Config)
     return {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -158,7 +159,7 @@ def _value(hint: Any) -> str:
     bare = get_args(hint)[0] if hasattr(hint, "__metadata__") else hint
     if choices := structure.choices_of(bare):
         return " or ".join(f"`{c}`" for c in choices)
-    words = {str: "text", int: "whole number", float: "number", bool: "yes or no"}
+    words = {str: "string", int: "integer", float: "number", bool: "boolean"}
     return " ".join([words.get(bare, "mapping"), structure.limits_of(hint)]).strip()
 
 
@@ -172,7 +173,7 @@ def _default(info: msgspec.structs.FieldInfo) -> str:
 
 
 def _meanings(struct: type[msgspec.Struct]) -> dict[str, str]:
-    """Return the docstring under each field in the source."""
+    """Return the docstring of each field of a struct, parsed from its source code."""
     (body,) = ast.parse(textwrap.dedent(inspect.getsource(struct))).body
     assert isinstance(body, ast.ClassDef)
     found: dict[str, str] = {}

@@ -1,7 +1,7 @@
-"""A cluster that was given another name in the middle of a run.
+"""Detects a cluster that was renamed during an unfinished run.
 
-Its journal lies under the old name, so under the new one nothing would be known of the run: another
-plan could begin on a cluster that is half upgraded.
+The journal is stored under the old name, so pawl would not find the run under the new name and
+could start another plan on a partially upgraded cluster.
 """
 
 from __future__ import annotations
@@ -18,25 +18,26 @@ _CLUSTER = re.compile("^cluster:", re.MULTILINE)
 
 
 class Renamed(ConfigError):
-    """`was`: the name under which the run was begun."""
+    """The cluster was renamed during an unfinished run. `was` is the cluster's old name."""
 
     def __init__(self, path: Path, name: str, journal: Path, run: str) -> None:
         self.was = journal.parent.name
         super().__init__(
             str(path),
             [
-                f"cluster: `{name}` was {self.was} before, whose run {run} is not over; write "
-                f"{self.was} again until it is. If that was another cluster, move "
-                f"{journal.parent} away"
+                f"cluster: `{name}` was previously named {self.was}, and its run {run} is "
+                f"unfinished; change the name back to {self.was} until the run ends. If that was a "
+                f"different cluster, move {journal.parent} elsewhere"
             ],
         )
 
 
 def check_name(config: Config, path: Path) -> None:
-    """Raise `Renamed` when nothing has run under this name, and a run under another is not over.
+    """Raise `Renamed` if this cluster has no runs but a sibling journal has an unfinished run.
 
-    Where the files of several clusters lie in one folder, so do their journals: nobody can tell
-    there which cluster was renamed."""
+    The check is skipped if the directory contains the configuration of several clusters, because
+    pawl cannot determine which of them was renamed.
+    """
     own, folder = Path(config.state), path.parent.resolve()
     if config.store or own.name != config.cluster or folder not in own.parents:
         return
@@ -44,8 +45,8 @@ def check_name(config: Config, path: Path) -> None:
     if not others or _last(own / "journal.db")[0] or _several(folder):
         return
     for journal in others:
-        run, over = _last(journal)
-        if run and not over:
+        run, has_ended = _last(journal)
+        if run and not has_ended:
             raise Renamed(path, config.cluster, journal, run)
 
 
@@ -53,7 +54,7 @@ def _several(folder: Path) -> bool:
     """Return whether more than one file in a folder describes a cluster."""
     found = 0
     for file in folder.glob("*.y*ml"):
-        with suppress(OSError):  # another user's
+        with suppress(OSError):  # for example, a file of another user
             found += bool(_CLUSTER.search(file.read_text(errors="replace")))
         if found > 1:
             return True
@@ -61,8 +62,8 @@ def _several(folder: Path) -> bool:
 
 
 def _last(journal: Path) -> tuple[str, bool]:
-    """Return the newest run of a journal, "" for none, and whether it is over."""
-    from pawl.adapters.store import SqliteJournal  # which most who read a pawl.yaml need not load
+    """Return the ID of a journal's latest run ("" if there is none) and whether it has ended."""
+    from pawl.adapters.store import SqliteJournal  # lazy: most commands do not need it
 
     with suppress(JournalLost, OSError):
         if journal.exists():

@@ -1,4 +1,4 @@
-"""The windows and freezes of a cluster, as pawl.yaml and fleet.yaml have them while a run goes."""
+"""Reloads maintenance windows and change freezes from pawl.yaml and fleet.yaml during a run."""
 
 from __future__ import annotations
 
@@ -12,21 +12,27 @@ from pawl.model.settings.fleet import FleetPolicy
 
 
 def load_under(path: Path, fleet: Path | None, *, offline: bool) -> Config:
-    """Return what a pawl.yaml says, under the windows, freezes and page of a fleet.yaml. Raises
-    ConfigError with every mistake in one of them."""
+    """Load a pawl.yaml and apply the windows, freezes and web UI settings of a fleet.yaml.
+
+    Raises:
+        ConfigError: One of the files is invalid.
+    """
     config = load_config(path, offline=offline)
     if fleet is None:
         return config
     from pawl.adapters.config.fleet import load_fleet
 
-    whole = load_fleet(fleet)
-    page = whole.page if whole.page.url else config.page
-    return replace(config, policy=whole.over(config.policy), page=page)
+    fleet_config = load_fleet(fleet)
+    page = fleet_config.page if fleet_config.page.url else config.page
+    return replace(config, policy=fleet_config.over(config.policy), page=page)
 
 
 class ScheduleFiles:
-    """The files of which `config` was made. They are parsed only when they have changed: a worker
-    has many runs, and the patterns of a fleet.yaml may name a thousand files."""
+    """Tracks schedule changes in the pawl.yaml and fleet.yaml that a run was started with.
+
+    The files are parsed only after they change, because a worker handles many runs and a fleet.yaml
+    may match a thousand files.
+    """
 
     def __init__(self, config: Config, path: Path, fleet: Path | None = None) -> None:
         self._path, self._fleet = path, fleet
@@ -34,8 +40,11 @@ class ScheduleFiles:
         self._texts: list[bytes] = []
 
     def anew(self, config: Config) -> Config:
-        """Return the config with the windows and freezes that were written since; all else stays as
-        the run has begun with it. Raises ConfigError while a file has a mistake."""
+        """Return `config` with the current windows and freezes, leaving other settings unchanged.
+
+        Raises:
+            ConfigError: One of the files is invalid.
+        """
         texts = [_text(file) for file in (self._path, self._fleet) if file]
         if texts == self._texts:
             return config
@@ -51,4 +60,4 @@ def _text(file: Path) -> bytes:
     try:
         return file.read_bytes()
     except OSError:
-        return b""  # loading it tells what is wrong
+        return b""  # loading the file reports the error

@@ -1,8 +1,8 @@
-"""The shape of pawl.yaml checked against the structs, collecting every mistake.
+"""Validates the keys and types in pawl.yaml against the settings structs, collecting all errors.
 
-msgspec stops at its first error, which makes a person run the same command five times to fix
-five slips. This walk visits each field itself and asks msgspec only about leaves. Each problem is
-one sentence: the path, what is wrong, how to fix it.
+msgspec stops at the first error, so users would have to rerun the command for each error. This
+module walks the fields itself and uses msgspec only for leaf values. Each error message contains
+the path of the setting, the problem and the fix.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ _AT = re.compile(r" - at `\$[^`]*`$")
 
 
 def problems_of(data: object, struct: type[msgspec.Struct]) -> list[str]:
-    """Every structural mistake in `data`, as sentences in the order of the file's sections."""
+    """Return a message for each unknown key, missing key and invalid value in `data`."""
     found: list[str] = []
     _struct(data, struct, "", found)
     return found
 
 
 def nearest(word: str, known: Iterable[str]) -> str:
-    """ "; did you mean `x`?" where a known word is near, else the known words."""
+    """Return "did you mean `x`?" if a valid value resembles `word`, or else list all values."""
     known = sorted(known)
     close = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
     if close:
         return f"did you mean `{close[0]}`?"
-    return "known here: " + ", ".join(f"`{k}`" for k in known)
+    return "valid values: " + ", ".join(f"`{k}`" for k in known)
 
 
 def _join(path: str, key: str) -> str:
@@ -45,7 +45,7 @@ def _struct(data: object, struct: type[msgspec.Struct], path: str, found: list[s
     here = path or "the file"
     if not isinstance(data, Mapping):
         found.append(
-            f"{here}: holds {_kind(data)}, but must be a section of `key: value` lines "
+            f"{here}: is {_kind(data)}, but must be a section of `key: value` lines "
             f"({', '.join(f.name for f in msgspec.structs.fields(struct))})"
         )
         return
@@ -62,8 +62,11 @@ def _struct(data: object, struct: type[msgspec.Struct], path: str, found: list[s
 
 @cache
 def _keys(struct: type[msgspec.Struct]) -> tuple[dict[str, FieldInfo], dict[str, Any]]:
-    """Return the fields of a section by the keys that files use, and their types by name. Python
-    takes milliseconds to work them out, and a fleet has a file for each of its clusters."""
+    """Return a struct's fields by YAML key, and its type hints by attribute name.
+
+    The result is cached, because resolving type hints takes milliseconds and a fleet has one file
+    per cluster.
+    """
     fields = {f.encode_name: f for f in msgspec.structs.fields(struct)}
     return fields, get_type_hints(struct, include_extras=True)
 
@@ -94,23 +97,25 @@ def _value(
     except msgspec.ValidationError as error:
         what = _AT.sub("", str(error)).replace("`", "").rstrip(".")
         fix = example_of(hint)
-        if isinstance(value, str | int | float) and "write a text" not in fix:  # a secret, say
-            what = f"holds `{value}`"
+        # A string setting may contain a secret, so its value is not repeated in the message.
+        if isinstance(value, str | int | float) and "expected a string" not in fix:
+            what = f"invalid value `{value}`"
         if info is not None and not info.required and info.default is not msgspec.NODEFAULT:
             fix += f" (default: {_shown(info.default)})"
         found.append(f"{path}: {what[:1].lower()}{what[1:]}; {fix}")
 
 
 def local_of(hint: Any) -> str:
-    """Return what kind of local place a setting names ("path", "file" …), "" where it names none.
+    """Return the kind of local path that a setting holds, such as "file", or "" if it is none.
 
-    `pawl.model.settings.section` has them."""
+    The kinds are defined in `pawl.model.settings.section`.
+    """
     found = [m.extra for m in getattr(hint, "__metadata__", ()) if isinstance(m, msgspec.Meta)]
     return next((str(extra["local"]) for extra in found if extra), "")
 
 
 def local_places(value: object, hint: Any, path: str = "") -> Iterator[tuple[str, str, str]]:
-    """Yield setting, text and kind of each local place that the raw `value` names."""
+    """Yield the setting name, value and kind of each local path in a raw YAML value."""
     item = item_of(hint)
     if (section := section_of(hint)) and isinstance(value, Mapping):
         fields, hints = _keys(section)
@@ -124,7 +129,7 @@ def local_places(value: object, hint: Any, path: str = "") -> Iterator[tuple[str
 
 
 def with_places(value: Any, hint: Any, made: Callable[[str], str]) -> Any:
-    """Return a decoded `value` with every local place in it as `made` gives it."""
+    """Return a decoded configuration value with `made` applied to each local path in it."""
     if isinstance(value, msgspec.Struct):
         _, hints = _keys(type(value))
         inner = {name: with_places(getattr(value, name), h, made) for name, h in hints.items()}
@@ -135,7 +140,7 @@ def with_places(value: Any, hint: Any, made: Callable[[str], str]) -> Any:
 
 
 def section_of(hint: Any) -> type[msgspec.Struct] | None:
-    """Return the struct that this type is or may hold; None if it is none."""
+    """Return the struct type in a type hint, which may be a union, or None if there is none."""
     for candidate in (hint, *get_args(hint)) if is_union(hint) else (hint,):
         if isinstance(candidate, type) and issubclass(candidate, msgspec.Struct):
             return candidate
@@ -161,30 +166,30 @@ def is_optional(hint: Any) -> bool:
 
 
 def example_of(hint: Any) -> str:
-    """Return what a person may write there."""
+    """Return a description of the values that a setting accepts, for use in error messages."""
     if is_optional(hint):
         return example_of(next(a for a in get_args(hint) if a is not type(None)))
     bare = get_args(hint)[0] if hasattr(hint, "__metadata__") else hint
     origin = get_origin(bare)
     if section_of(bare) is not None:
-        return "write a section of `key: value` lines"
+        return "expected a section of `key: value` lines"
     if origin is tuple:
-        return f"write a list; for each item, {example_of(get_args(bare)[0])}"
+        return f"expected a list; for each item, {example_of(get_args(bare)[0])}"
     if choices := choices_of(bare):
-        return "write one of " + ", ".join(choices)
+        return "expected one of " + ", ".join(choices)
     limits = limits_of(hint)
-    words = {bool: "write true or false", int: "write a whole number", float: "write a number"}
-    return words.get(bare, "write a text") + (f" {limits}" if limits else "")
+    words = {bool: "expected true or false", int: "expected an integer", float: "expected a number"}
+    return words.get(bare, "expected a string") + (f" {limits}" if limits else "")
 
 
 def choices_of(hint: Any) -> tuple[str, ...]:
-    """Return the allowed words of a Literal, () for other types."""
+    """Return the allowed values of a Literal type, or () for other types."""
     args = get_args(hint)
     return args if args and all(isinstance(a, str) for a in args) else ()
 
 
 def limits_of(hint: Any) -> str:
-    """ "≥ 1 and ≤ 65535" from the Meta of an Annotated type."""
+    """Return the bounds of an Annotated numeric type as text, such as "≥ 1 and ≤ 65535"."""
     signs = {"ge": "≥", "gt": ">", "le": "≤", "lt": "<"}
     parts = [
         f"{sign} {getattr(meta, name):g}"
@@ -197,8 +202,8 @@ def limits_of(hint: Any) -> str:
 
 def _kind(value: object) -> str:
     if value is None:
-        return "nothing"
-    return {list: "a list", str: "a text", bool: "a yes/no"}.get(type(value), "a number")
+        return "empty"
+    return {list: "a list", str: "a string", bool: "a boolean"}.get(type(value), "a number")
 
 
 def _shown(value: object) -> str:

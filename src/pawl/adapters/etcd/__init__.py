@@ -1,4 +1,4 @@
-"""etcd by its own JSON gateway over mutual TLS."""
+"""Accesses etcd through its JSON gateway over mutual TLS."""
 
 from pawl.adapters.etcd.gateway import Gateway
 from pawl.adapters.etcd.port import GatewayEtcd

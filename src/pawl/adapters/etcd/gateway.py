@@ -1,7 +1,7 @@
-"""One etcd endpoint as JSON over HTTPS (etcd's grpc-gateway), decoded into partial structs.
+"""A client for etcd's JSON gateway (grpc-gateway), which decodes only the fields that pawl uses.
 
-The gateway writes 64-bit numbers as strings and leaves out fields that are zero; errors come as
-HTTP 4xx/5xx with the gRPC text. Every call goes to one member's own endpoint and has a deadline.
+The gateway encodes 64-bit integers as strings and omits zero values. Errors are HTTP 4xx or 5xx
+responses that contain the gRPC message. Every call goes directly to one member and has a timeout.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Downgrade(_Message, frozen=True, kw_only=True):
 
 
 class Status(_Message, frozen=True, kw_only=True):
-    """`maintenance/status`: of the member itself."""
+    """The response of `maintenance/status`, which describes the etcd member that was queried."""
 
     header: Header = Header()
     version: str = ""
@@ -89,7 +89,7 @@ class Pair(_Message, frozen=True, kw_only=True):
 
 
 class Values(_Message, frozen=True, kw_only=True):
-    """A page of a range; `more`: there are keys after it."""
+    """One page of an etcd range query. `more` is true if more keys follow."""
 
     kvs: tuple[Pair, ...] = ()
     more: bool = False
@@ -101,7 +101,7 @@ class HashKV(_Message, frozen=True, kw_only=True):
 
 
 class Versions(_Message, frozen=True, kw_only=True):
-    """`/version`: `storage` exists from 3.6."""
+    """The response of etcd's `/version` endpoint. `storage` was added in etcd 3.6."""
 
     cluster: str = msgspec.field(name="etcdcluster", default="")
     storage: str = ""
@@ -127,18 +127,20 @@ class _Error(_Message, frozen=True, kw_only=True):
 
 _LINE = msgspec.json.Decoder(_Line)
 BUSY = (408, 499, 503, 504)
-"""HTTP statuses of the gRPC codes Canceled, Unavailable and DeadlineExceeded, which etcd gives for
-"no leader", "leader changed" and "request timed out" (api/v3rpc/rpctypes/error.go)."""
+"""HTTP statuses of the gRPC codes Canceled, Unavailable and DeadlineExceeded, which etcd returns
+for "no leader", "leader changed" and "request timed out" (api/v3rpc/rpctypes/error.go)."""
 
 
 def hex_id(number: int) -> str:
-    """Return a member or cluster id as etcdctl prints it."""
+    """Return an etcd member or cluster ID in hexadecimal, as etcdctl prints it."""
     return f"{number:x}"
 
 
 class Gateway:
-    """Calls to single endpoints, by URL. `timeout` is the deadline of an ordinary call; `way` as
-    `KubeClient` has it."""
+    """Calls the JSON gateway of individual etcd members, identified by their client URL.
+
+    `timeout` is the default timeout of a call, in seconds. `way` creates the HTTP transport.
+    """
 
     def __init__(self, config: EtcdConfig, timeout: float, way: Way = directly) -> None:
         self._new_context = partial(
@@ -152,7 +154,7 @@ class Gateway:
         )
 
     async def members(self, url: str) -> MemberList:
-        """Linearizable: 3.4 would answer from its own, perhaps stale, memory otherwise."""
+        """Return the member list, read linearizably. etcd 3.4 may otherwise return stale data."""
         return await self.call(url, "cluster/member/list", {"linearizable": True}, MemberList)
 
     async def status(self, url: str) -> Status:
@@ -162,15 +164,15 @@ class Gateway:
         return await self.call(url, "maintenance/alarm", {"action": "GET"}, Alarms)
 
     async def read(self, url: str) -> Range:
-        """Make a linearizable read of a key that need not exist; return its header.
+        """Perform a linearizable read of a key that need not exist, and return the header.
 
-        It proves that this member has quorum: serializable reads answer without.
+        Success proves that the member has quorum, which a serializable read does not require.
         """
         request = {"key": "cGF3bA==", "count_only": True}  # "pawl"
         return await self.call(url, "kv/range", request, Range)
 
     async def page(self, url: str, start: bytes, end: bytes, limit: int) -> Values:
-        """Keys in [start, end) with their values, as this member has them: it asks no other."""
+        """Return the keys and values in [start, end) from one member, using a serializable read."""
         request = {"key": start, "range_end": end, "limit": limit, "serializable": True}
         return await self.call(url, "kv/range", request, Values)
 
@@ -218,12 +220,12 @@ class Gateway:
         return HashKV(hash=value, compact_revision=compact_revision)
 
     async def hashed_revision(self, url: str) -> int:
-        """Return at which revision HashKV is answered from memory, 0 if at none."""
+        """Return the revision whose HashKV result the member has cached, or 0 if there is none."""
         response = await self._request("GET", f"{url}/metrics", None, self._timeout)
         try:
             return compaction.hashed_revision(response.text)
         except ValueError as error:
-            raise Unreachable(f"etcd at {url} told metrics that pawl cannot read") from error
+            raise Unreachable(f"etcd at {url} returned metrics that pawl cannot parse") from error
 
     async def versions(self, url: str) -> Versions:
         response = await self._request("GET", f"{url}/version", None, self._timeout)
@@ -237,15 +239,22 @@ class Gateway:
         answer: type[S],
         timeout: float | None = None,
     ) -> S:
-        """POST to one gateway method. Raises `Unreachable`, or `StepFailed` with etcd's words."""
+        """POST a request to a gateway method and decode the response.
+
+        Raises:
+            Unreachable: The member did not return a valid response.
+            EtcdRefused: etcd returned an error.
+        """
         body = msgspec.json.encode(request)
         response = await self._request("POST", f"{url}/v3/{method}", body, timeout or self._timeout)
         return self._decode(url, response, answer)
 
     async def snapshot(self, url: str, timeout: float) -> AsyncGenerator[bytes, None]:
-        """Yield the snapshot's bytes as they come; `timeout` is as `bounded.paced` has it. Close it
-        (see `contextlib.aclosing`). What fails where the bytes are put is no error of etcd's: it is
-        not seen here."""
+        """Stream a snapshot from an etcd member. `timeout` is passed to `bounded.paced`.
+
+        The caller must close the generator (see `contextlib.aclosing`). Errors that occur while the
+        caller stores the data are not reported as etcd errors.
+        """
         path = f"{url}/v3/maintenance/snapshot"
         try:
             async with begin(
@@ -271,21 +280,21 @@ class Gateway:
     def _chunk(url: str, line: bytes) -> bytes:
         decoded = _LINE.decode(line)
         if decoded.result is None:
-            raise Unreachable(f"etcd at {url} broke off the snapshot: {decoded.error}")
+            raise Unreachable(f"etcd at {url} aborted the snapshot: {decoded.error}")
         return decoded.result.blob
 
     async def _request(
         self, method: str, url: str, body: bytes | None, timeout: float
     ) -> httpx2.Response:
-        for last in (False, True):
+        for is_last_attempt in (False, True):
             try:
                 response = await whole(
                     self._client, method, url, timeout, content=body, timeout=within(timeout)
                 )
             except (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError) as error:
-                # A kept connection that the member's last stop closed under us: once more, anew.
-                # All calls that change something are safe to repeat (see the etcd port).
-                if last:
+                # The member closed a pooled connection when it last stopped, so retry once. All
+                # calls that change state are safe to repeat (see the etcd port).
+                if is_last_attempt:
                     raise self._unreachable(url, error, timeout) from error
             except (httpx2.HTTPError, OSError) as error:  # ssl.SSLError is an OSError
                 raise self._unreachable(url, error, timeout) from error
@@ -302,14 +311,14 @@ class Gateway:
     @staticmethod
     def _refuse(url: str, response: httpx2.Response) -> None:
         try:
-            said = msgspec.json.decode(response.content, type=_Error)
-            text = said.message or str(said.error)
+            body = msgspec.json.decode(response.content, type=_Error)
+            text = body.message or str(body.error)
         except msgspec.DecodeError:
             text = f"HTTP {response.status_code}"
             if response.status_code == 404:  # etcd 3.4 disables it if it has a configuration file
                 text += "; check that etcd runs with `enable-grpc-gateway: true`"
         kind = EtcdBusy if response.status_code in BUSY else EtcdRefused
-        raise kind(f"etcd at {url} refused: {text}", text, response.status_code)
+        raise kind(f"etcd at {url} returned an error: {text}", text, response.status_code)
 
     @staticmethod
     def _decode(url: str, response: httpx2.Response, answer: type[S]) -> S:
@@ -317,14 +326,14 @@ class Gateway:
             # strict=False: the gateway's numbers are strings.
             return msgspec.json.decode(response.content, type=answer, strict=False)
         except msgspec.DecodeError as error:
-            raise Unreachable(f"etcd at {url} answered what pawl cannot read: {error}") from error
+            raise Unreachable(f"etcd at {url} returned an invalid response: {error}") from error
 
     async def aclose(self) -> None:
         await self._client.aclose()
 
 
 class EtcdRefused(StepFailed):
-    """etcd said no; `text` is its own sentence, `status` the HTTP status."""
+    """etcd returned an error. `text` is etcd's message and `status` is the HTTP status."""
 
     def __init__(self, message: str, text: str, status: int) -> None:
         self.text = text
@@ -333,5 +342,7 @@ class EtcdRefused(StepFailed):
 
 
 class EtcdBusy(EtcdRefused, Unreachable):
-    """etcd could not answer just now: it has no leader, or a disk that stalls. Nothing is decided
-    by that, as by a member that is silent."""
+    """etcd is temporarily unavailable, for example because it has no leader or a stalled disk.
+
+    As with an unreachable member, the outcome of the request is unknown.
+    """

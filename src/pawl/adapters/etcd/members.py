@@ -1,4 +1,4 @@
-"""Which host each member runs on."""
+"""Maps etcd members to the hosts that they run on."""
 
 from __future__ import annotations
 
@@ -14,10 +14,11 @@ def client_url(host: HostConfig, port: int) -> str:
 
 
 def hosts_of(members: Sequence[Listed], hosts: Sequence[HostConfig]) -> dict[int, HostConfig]:
-    """Member id -> the host that it runs on; members that run on none are left out.
+    """Return the host of each etcd member by member ID, omitting members without a known host.
 
-    Its URLs decide. Its name does only for a host on which no other member runs: a member that was
-    rebuilt elsewhere, and never removed, bears the name of the one that took its place."""
+    Members are matched by their URLs. A member is matched by name only if no other member runs on
+    that host, because a stale member that was never removed has the same name as its replacement.
+    """
     found: dict[int, HostConfig] = {}
     for member in members:
         addresses = {host_and_port(u)[0] for u in (*member.client_urls, *member.peer_urls)}

@@ -1,4 +1,4 @@
-"""The `Etcd` port: the few calls that change or compare something."""
+"""Implements the `Etcd` port: leader transfer, snapshots, hash comparison and downgrades."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ from pawl.ports.etcd import Hash, MemberRevision, Snapshot
 
 SNAPSHOT_CHUNK_SECONDS = 30.0
 HASH_SECONDS = 60.0
-"""For HashKV of one member: 5 s for 8 GB (etcd-io/etcd#8910), more on a busy machine."""
+"""Timeout for HashKV on one member. 8 GB take 5 s (etcd-io/etcd#8910), more on a busy host."""
 
 
 class GatewayEtcd:
-    """`Etcd` over the JSON gateway. `hosts` gives the current hosts with the role etcd."""
+    """Implements `Etcd` with the JSON gateway. `hosts` returns the current etcd hosts."""
 
     def __init__(
         self, gateway: Gateway, hosts: Callable[[], Sequence[HostConfig]], port: int
@@ -53,15 +53,17 @@ class GatewayEtcd:
         )
 
     async def move_leader(self, leader_host: str, to_host: str, timeout: float) -> None:
-        """Ask the leader to hand over to another member.
+        """Transfer etcd leadership to the member on `to_host`.
 
-        A transfer to a member that cannot take it hangs until the deadline, so `timeout` should be
-        short (5 s), and the leader must be read again.
+        A transfer to a member that cannot become leader hangs until the timeout. Use a short
+        `timeout` (5 s), and check afterward which member is the leader.
         """
         url = self._url(leader_host)
         listing = await self._gateway.members(url)
-        at = hosts_of(listing.members, self._hosts())
-        target = next((member for member, host in at.items() if host.name == to_host), None)
+        host_by_member = hosts_of(listing.members, self._hosts())
+        target = next(
+            (member for member, host in host_by_member.items() if host.name == to_host), None
+        )
         if target is None:
             raise StepFailed(f"{to_host} is not a member of this etcd cluster")
         try:
@@ -70,13 +72,14 @@ class GatewayEtcd:
             )
         except EtcdRefused as error:
             raise Temporary(
-                f"{leader_host} did not hand leadership to {to_host}: {error.text}", delay=1.0
+                f"{leader_host} did not transfer leadership to {to_host}: {error.text}", delay=1.0
             ) from error
 
     async def snapshot(self, host: str, directory: Path, cluster: str) -> Snapshot:
-        """Save a snapshot from this host's member; return where it is and what it holds.
+        """Save a snapshot of the etcd member on `host`, and return its path and metadata.
 
-        The revision is read just before, so the snapshot holds at least that revision.
+        The returned revision is read just before the snapshot, so the snapshot includes at least
+        that revision.
         """
         url = self._url(host)
         before = await self._gateway.read(url)
@@ -99,8 +102,8 @@ class GatewayEtcd:
         self, of: Collection[str] = (), *, only_ready: bool = False
     ) -> tuple[Hash, ...]:
         hosts = [h for h in self._hosts() if not of or h.name in of]
-        answers = await asyncio.gather(*(self._answers(h) for h in hosts))
-        reachable = [h for h, answer in zip(hosts, answers, strict=True) if answer]
+        reachability = await asyncio.gather(*(self._answers(h) for h in hosts))
+        reachable = [h for h, answer in zip(hosts, reachability, strict=True) if answer]
         urls = [client_url(h, self._port) for h in reachable]
         hashed = await asyncio.gather(*(self._gateway.hashed_revision(u) for u in urls))
         if revision := compaction.ready_on_all(hashed):
@@ -116,7 +119,7 @@ class GatewayEtcd:
         return await self._hashes(reachable, min((r.header.revision for r in reads), default=0))
 
     async def _hashes(self, hosts: Sequence[HostConfig], revision: int) -> tuple[Hash, ...]:
-        """Never two at once: a member may have to hash its data, and writes nothing meanwhile."""
+        """Hash the members one at a time, because a member does not write while it hashes."""
         return tuple([await self._hash(h, revision) for h in hosts])
 
     async def _answers(self, host: HostConfig) -> bool:
@@ -146,20 +149,22 @@ class GatewayEtcd:
             )
         except EtcdRefused as error:
             if "inflight" in error.text and verb == "cancel":
-                return "no downgrade is under way"
-            said = " ".join(f"etcd refuses downgrade {verb} {minor}: {error.text}".split())
+                return "no downgrade is in progress"
+            message = " ".join(f"etcd rejected downgrade {verb} {minor}: {error.text}".split())
             if isinstance(error, EtcdBusy) or "timed out" in error.text:
-                raise Temporary(f"{said}; whether it took effect is unknown.", delay=1.0) from error
-            raise StepFailed(said) from error
+                raise Temporary(
+                    f"{message}; whether it took effect is unknown.", delay=1.0
+                ) from error
+            raise StepFailed(message) from error
         return " ".join(
             f"downgrade {verb} {minor} accepted, cluster version {answer.version}".split()
         )
 
     async def _newest(self) -> str:
-        """Return the endpoint that runs the newest release.
+        """Return the client URL of the member that runs the newest etcd version.
 
-        In a cluster on its way down, a member of 3.5 applies a downgrade request and never answers
-        it: `etcdserver: request timed out` after 7 s, seen with 3.5.33 beside 3.6.14.
+        During a downgrade, a 3.5 member applies a downgrade request but never responds to it. The
+        request fails after 7 s with `etcdserver: request timed out` (seen with 3.5.33 and 3.6.14).
         """
         found: list[tuple[Version, str]] = []
         reasons: list[str] = []
@@ -170,11 +175,10 @@ class GatewayEtcd:
             except (Unreachable, EtcdRefused, ValueError) as error:
                 reasons.append(str(error))
         if not found:
-            raise Unreachable("no etcd endpoint answers: " + "; ".join(reasons))
+            raise Unreachable("no etcd endpoint responds: " + "; ".join(reasons))
         return max(found)[1]
 
 
 def _in_a_name(name: str) -> str:
-    """Return the name with everything but letters, digits, dots and dashes replaced, so that it is
-    part of a file's name and never a path."""
+    """Return a name that is safe to use in a file name, with special characters replaced."""
     return re.sub(r"[^\w.-]", "_", name, flags=re.ASCII).lstrip(".")

@@ -1,4 +1,4 @@
-"""Each etcd member as it reports itself at its own endpoint."""
+"""Reads the status of each etcd member directly from its own endpoint."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pawl.model.version import reported
 
 
 class EtcdReader:
-    """Reads all members concurrently; what does not answer is told, not guessed."""
+    """Reads all etcd members concurrently, and reports unresponsive members as unavailable."""
 
     def __init__(self, gateway: Gateway, port: int) -> None:
         self._gateway = gateway
@@ -24,49 +24,49 @@ class EtcdReader:
     async def read(
         self, hosts: Sequence[HostConfig]
     ) -> tuple[tuple[EtcdMember, ...], tuple[Unread, ...]]:
-        """Members in the order of their names, and what could not be read.
+        """Return the etcd members sorted by name, and the sources that could not be read.
 
-        The member list is taken from the first endpoint that gives a linearizable answer; all
-        members' own reads run beside it.
+        The member list comes from the first endpoint that serves a linearizable read. All endpoints
+        are queried concurrently.
         """
         endpoints = [(h, client_url(h, self._port)) for h in hosts]
         if not endpoints:
             return (), ()
-        answers = await asyncio.gather(*(self._endpoint(h, u) for h, u in endpoints))
-        unread = [u for a in answers for u in a.unread]
-        listing = next((a.listing for a in answers if a.listing is not None), None)
+        results = await asyncio.gather(*(self._endpoint(h, u) for h, u in endpoints))
+        unread = [u for a in results for u in a.unread]
+        listing = next((a.listing for a in results if a.listing is not None), None)
         if listing is None:
-            why = "no endpoint gave a linearizable answer: is there a quorum?"
+            why = "no endpoint served a linearizable read; etcd may have lost quorum"
             return (), (*unread, Unread(source="etcd member list", why=why))
         alarms: dict[int, set[str]] = {}
-        for told in answers:
-            for number, alarm in told.alarms:
+        for response in results:
+            for number, alarm in response.alarms:
                 alarms.setdefault(number, set()).add(alarm)
-        by_host = {a.host.name: a for a in answers}
-        at = hosts_of(listing.members, hosts)
+        by_host = {a.host.name: a for a in results}
+        host_by_member = hosts_of(listing.members, hosts)
         members: list[EtcdMember] = []
         listed_hosts: set[str] = set()
-        for listed in listing.members:
-            host = at.get(listed.id)
-            answer = by_host.get(host.name) if host else None
-            if host is None or answer is None:
-                label = listed.name or hex_id(listed.id)
+        for entry in listing.members:
+            host = host_by_member.get(entry.id)
+            endpoint_result = by_host.get(host.name) if host else None
+            if host is None or endpoint_result is None:
+                label = entry.name or hex_id(entry.id)
                 unread.append(
                     Unread(
                         source=f"etcd member {label}",
-                        why=_nowhere(listed, {h.name for h in at.values()}),
+                        why=_nowhere(entry, {h.name for h in host_by_member.values()}),
                     )
                 )
             if host:
                 listed_hosts.add(host.name)
-            members.append(_member(listed, host, answer, sorted(alarms.get(listed.id, ()))))
+            members.append(_member(entry, host, endpoint_result, sorted(alarms.get(entry.id, ()))))
         for host, url in endpoints:
             if host.name not in listed_hosts:
                 unread.append(
                     Unread(
                         source=f"etcd at {host.name}",
                         why=f"no member has an address of this host ({url}); "
-                        "take the role etcd from it, or let it join",
+                        "remove the host's etcd role, or add the host to the etcd cluster",
                     )
                 )
         return tuple(sorted(members, key=lambda m: (m.name, m.member_id))), tuple(unread)
@@ -112,7 +112,7 @@ class EtcdReader:
 
 @dataclass(frozen=True)
 class _Answer:
-    """What one endpoint said; None where it said nothing."""
+    """The responses of one etcd endpoint. A field is None if its request failed."""
 
     host: HostConfig
     url: str
@@ -128,10 +128,11 @@ def _nowhere(listed: Listed, running: Collection[str]) -> str:
     urls = ", ".join(listed.peer_urls)
     if listed.name in running:
         return (
-            f"another member of that name runs, and nothing at this one's URLs ({urls}): if it is "
-            f"left over, remove it: etcdctl member remove {hex_id(listed.id)}"
+            f"another member with this name is running, and no host has this member's URLs "
+            f"({urls}); if the member is stale, remove it: etcdctl member remove "
+            f"{hex_id(listed.id)}"
         )
-    return f"its URLs ({urls}) belong to no host with the role etcd; add the host to pawl.yaml"
+    return f"its URLs ({urls}) do not match any host with the role etcd; add the host to pawl.yaml"
 
 
 def _member(
@@ -139,24 +140,24 @@ def _member(
 ) -> EtcdMember:
     status = (answer and answer.status) or Status()
     versions = (answer and answer.versions) or Versions()
-    # Whoever answers at this address with another id is not this member.
-    itself = status.header.member_id == listed.id
-    if not itself:
+    # Ignore the response if a member with a different ID serves this address.
+    id_matches = status.header.member_id == listed.id
+    if not id_matches:
         status = Status()
     return EtcdMember(
         name=listed.name,
         host=host.name if host else "",
         member_id=hex_id(listed.id),
         client_url=answer.url if answer else next(iter(listed.client_urls), ""),
-        cluster_id=hex_id(status.header.cluster_id) if itself else "",
+        cluster_id=hex_id(status.header.cluster_id) if id_matches else "",
         peer_urls=listed.peer_urls,
-        version=reported(status.version) if itself else None,
-        cluster_version=(versions.cluster or None) if itself else None,
-        storage_version=(versions.storage or status.storage_version or "") if itself else None,
+        version=reported(status.version) if id_matches else None,
+        cluster_version=(versions.cluster or None) if id_matches else None,
+        storage_version=(versions.storage or status.storage_version or "") if id_matches else None,
         downgrade_target=status.downgrade.target if status.downgrade.enabled else "",
         learner=listed.learner,
-        leader=itself and status.leader == listed.id,
-        healthy=bool(answer and answer.healthy and itself),
+        leader=id_matches and status.leader == listed.id,
+        healthy=bool(answer and answer.healthy and id_matches),
         term=status.term,
         raft_index=status.raft_index,
         applied_index=status.applied,

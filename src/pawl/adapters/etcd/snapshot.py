@@ -1,4 +1,4 @@
-"""Writing a snapshot stream to disk, and telling a whole one from one that broke off."""
+"""Writes an etcd snapshot stream to disk and verifies that it is complete."""
 
 from __future__ import annotations
 
@@ -16,19 +16,20 @@ DIGEST = hashlib.sha256().digest_size
 
 
 class SnapshotWriter:
-    """Writes one snapshot into `directory`, under a name that begins with `prefix`.
+    """Writes one etcd snapshot to `directory`, with a file name that starts with `prefix`.
 
-    Mode 0600 from the first byte, since a snapshot holds every Secret of the cluster. It gets its
-    final name only when it is whole and on disk, and never the name of a file that is there
-    already. etcd ends the stream with the SHA-256 of all before it.
+    The file is created with mode 0600, because a snapshot contains every Secret of the cluster. It
+    gets its final name only after it is verified and synced to disk, and never replaces an existing
+    file. etcd ends the stream with the SHA-256 of the preceding data.
 
-    Raises StepFailed with the reason where this machine cannot keep it (a full disk, say).
+    Raises:
+        StepFailed: The snapshot cannot be stored locally, for example because the disk is full.
     """
 
     def __init__(self, directory: Path, prefix: str) -> None:
         self._directory = directory
         self._prefix = prefix
-        # One name for each member: what a killed pawl has left half written is written over.
+        # The name is fixed per member, so a partial file from a killed process is overwritten.
         self._partial = directory / f".{prefix}.partial"
         with self._kept():
             directory.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -40,14 +41,14 @@ class SnapshotWriter:
 
     @contextlib.contextmanager
     def _kept(self) -> Iterator[None]:
-        """Tell a failure of this machine's disk as one."""
+        """Convert local disk errors to `StepFailed`."""
         try:
             yield
         except OSError as error:
             raise StepFailed(
                 f"the snapshot cannot be written to {self._directory} on this machine: "
-                f"{error.strerror or error}. Make room or fix it there (or set backup.directory "
-                "to another place), then: pawl resume."
+                f"{error.strerror or error}. Free disk space or fix the directory (or change "
+                "backup.directory), then run `pawl resume`."
             ) from error
 
     def write(self, chunk: bytes) -> None:
@@ -62,10 +63,14 @@ class SnapshotWriter:
         self._tail = held[-DIGEST:]
 
     def finish(self, host: str, revision: int) -> Snapshot:
-        """Verify, flush, give the final name. Raises Unreachable for one that is not whole."""
+        """Verify the snapshot's checksum, sync the file to disk and give it its final name.
+
+        Raises:
+            Unreachable: The snapshot is incomplete or corrupt.
+        """
         if self._size <= DIGEST or self._content.digest() != self._tail:
             raise Unreachable(
-                f"the snapshot from {host} is not whole: its end is not the SHA-256 of its content"
+                f"the snapshot from {host} is incomplete: its SHA-256 checksum does not match"
             )
         with self._kept():
             os.fsync(self._file)
@@ -81,17 +86,17 @@ class SnapshotWriter:
         )
 
     def _free_name(self, revision: int) -> Path:
-        """Reserve a name that no file has, and return it."""
+        """Create an empty file with an unused snapshot name, and return its path."""
         for number in itertools.count(1):
-            again = f"-{number}" if number > 1 else ""
-            path = self._directory / f"{self._prefix}-{revision}{again}.db"
+            suffix = f"-{number}" if number > 1 else ""
+            path = self._directory / f"{self._prefix}-{revision}{suffix}.db"
             with contextlib.suppress(FileExistsError):
                 os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
                 return path
         raise AssertionError("unreachable")
 
     def close(self) -> None:
-        """Close; a snapshot that was not finished leaves nothing behind."""
+        """Close the snapshot file, and delete it if the snapshot was not finished."""
         if self._open:
             os.close(self._file)
             self._open = False
@@ -99,12 +104,12 @@ class SnapshotWriter:
 
 
 def lies_there(path: Path, size: int) -> bool:
-    """Return whether a file of this size has this path."""
+    """Return whether the file exists and has the given size in bytes."""
     return path.is_file() and path.stat().st_size == size
 
 
 def discard(path: Path, sha256: str) -> None:
-    """Delete the file if its content has this SHA-256: otherwise somebody else put it there."""
+    """Delete a snapshot if its SHA-256 matches. Any other content was not written by pawl."""
     with contextlib.suppress(FileNotFoundError):
         with path.open("rb") as file:
             found = hashlib.file_digest(file, "sha256").hexdigest()
@@ -113,8 +118,7 @@ def discard(path: Path, sha256: str) -> None:
 
 
 def _flush_entries(directory: Path) -> None:
-    """Flush the directory and its parent: without it a power cut may lose the file's name, though
-    not its content."""
+    """Sync a directory and its parent, so that a power failure cannot lose a new file's name."""
     for each in (directory, directory.parent):
         descriptor = os.open(each, os.O_RDONLY | os.O_DIRECTORY)
         try:

@@ -1,4 +1,4 @@
-"""The Kubernetes API: a maintained client's configuration and TLS, raw bodies, partial structs."""
+"""Adapters for the Kubernetes API, which decode only the response fields that pawl uses."""
 
 from pawl.adapters.kube.client import KubeClient
 from pawl.adapters.kube.lease import ApiHolders, ApiLease

@@ -1,6 +1,8 @@
-"""The few facts of the API that single release notes ask for: who reads kubelets' logs, whether
-devices are allocated dynamically, what kube-proxy is started with. What is refused or fails is
-None: not read."""
+"""Reads the cluster facts that are needed to evaluate specific Kubernetes release notes.
+
+The facts are the RBAC subjects that can read kubelet logs, whether Dynamic Resource Allocation is
+in use, and the kube-proxy configuration. A fact is None if it could not be read.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +35,14 @@ class _Some(msgspec.Struct):
 
 
 def _of_a_controller(binding: BindingObject) -> bool:
-    """Return whether the API server itself gives it to a controller of kube-controller-manager."""
+    """Return whether a role binding is a built-in default for a kube-controller-manager
+    controller."""
     label = (binding.metadata.labels or {}).get("kubernetes.io/bootstrapping", "")
     return label == "rbac-defaults" and binding.metadata.name.startswith("system:controller:")
 
 
 async def api_facts(client: KubeClient) -> ApiFacts:
+    """Read the kubelet log permissions, Dynamic Resource Allocation use and kube-proxy settings."""
     readers, devices, daemons = await asyncio.gather(
         _log_readers(client), _devices(client), proxies(client)
     )
@@ -53,7 +57,7 @@ async def _log_readers(client: KubeClient) -> tuple[str, ...] | None:
         )
     except PawlError:
         return None
-    giving = {
+    granting_roles = {
         role.metadata.name
         for role in roles
         for rule in role.rules or ()
@@ -64,7 +68,7 @@ async def _log_readers(client: KubeClient) -> tuple[str, ...] | None:
     found = {
         f"{s.kind} {s.namespace}/{s.name}" if s.namespace else f"{s.kind} {s.name}"
         for binding in bindings
-        if binding.role_ref.name in giving and not _of_a_controller(binding)
+        if binding.role_ref.name in granting_roles and not _of_a_controller(binding)
         for s in binding.subjects or ()
     }
     return tuple(sorted(found))

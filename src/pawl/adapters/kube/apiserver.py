@@ -1,4 +1,4 @@
-"""One API server at its own address: never through the load balancer, which would hide it."""
+"""Queries each API server directly, because the load balancer would hide which one responded."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ _GAUGE = "apiserver_current_inflight_requests"
 OWN_SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
 OF_SERVERS = "kubernetes.io/service-name=kubernetes"
 METRICS_SECONDS = 2.0
-"""A healthy server answers within some 10 ms. While one etcd member is down it did not within 15 s
-(1.36.0): before the first byte it asks every member for its size (etcd3/metrics, Monitor)."""
+"""Timeout for an API server's /metrics endpoint. A healthy server responds in about 10 ms.
+
+With one etcd member down, 1.36.0 did not respond within 15 s, because it queries the database size
+of every member before it sends the first byte (etcd3/metrics, Monitor).
+"""
 
 
 def own_url(host: HostConfig, port: int) -> str:
@@ -30,7 +33,7 @@ def own_url(host: HostConfig, port: int) -> str:
 
 
 async def announced(client: KubeClient) -> tuple[tuple[str, int], ...]:
-    """Return address and port of each API server, as they announce themselves to all pods."""
+    """Return the address and port of each API server in the `kubernetes` Service's endpoints."""
     found: dict[str, int] = {}
     for part in await client.every(OWN_SLICES, Slice, {"labelSelector": OF_SERVERS}):
         port = next((p.port for p in part.ports or () if p.port), 6443)
@@ -40,26 +43,36 @@ async def announced(client: KubeClient) -> tuple[tuple[str, int], ...]:
 
 
 async def strangers(client: KubeClient, known: int) -> tuple[Unread, ...]:
-    """Return what is missing where more than the `known` API servers announce themselves. Who is
-    not in pawl.yaml would be left behind at the old minor, beside newer data and newer kubelets."""
+    """Report incomplete state if more than `known` API servers are advertised.
+
+    An API server that is missing from pawl.yaml would remain on the old minor version while the
+    stored data and the kubelets are upgraded.
+    """
     try:
-        there = await announced(client)
+        advertised = await announced(client)
     except KubeBusy:
-        raise  # it says nothing of them
-    except KubeRefused:  # an API that has no such list, or keeps it from us
+        raise  # a temporary error does not show how many API servers exist
+    except KubeRefused:  # the list does not exist, or access is denied
         return ()
-    if len(there) <= known:
+    if len(advertised) <= known:
         return ()
-    told = ", ".join(with_port(*server) for server in there)
-    why = f"{told} serve, and `hosts` in pawl.yaml has {counted(known, 'control plane')}: add it"
+    addresses = ", ".join(with_port(*server) for server in advertised)
+    why = (
+        f"API servers are running at {addresses}, but `hosts` in pawl.yaml has "
+        f"{counted(known, 'control plane')}: add the missing hosts"
+    )
     return (Unread(source="kube-apiserver of every control plane", why=why),)
 
 
 async def read_api_server(
     client: KubeClient, host: HostConfig, port: int, *, load: bool
 ) -> tuple[ApiServer, tuple[Unread, ...]]:
-    """`load`: read the requests in flight too. That costs the server a whole metrics body, and one
-    that starts gives none for seconds, so it is for a first look."""
+    """Return an API server's version and readiness, and the sources that could not be read.
+
+    If `load` is set, also read the number of in-flight requests. Use it only for the first
+    observation: the server has to render all its metrics, and a starting server returns none for
+    several seconds.
+    """
     url = own_url(host, port)
     source = f"kube-apiserver on {host.name}"
     version, readiness, inflight = await asyncio.gather(
@@ -73,9 +86,9 @@ async def read_api_server(
         # A starting API server denies all requests until it has loaded the RBAC rules.
         version = Unreachable("it is starting and does not authorize requests yet")
     unread: dict[str, Unread] = {}
-    for result, what in ((version, ""), (readiness, " readyz"), (inflight, "")):
+    for result, suffix in ((version, ""), (readiness, " readyz"), (inflight, "")):
         if isinstance(result, PawlError):
-            unread.setdefault(str(result), Unread(source=source + what, why=str(result)))
+            unread.setdefault(str(result), Unread(source=source + suffix, why=str(result)))
         elif isinstance(result, BaseException):
             raise result
     server = ApiServer(host=host.name, url=url)
@@ -97,7 +110,7 @@ async def read_api_server(
 
 
 def checks_in(body: str) -> tuple[HealthCheck, ...]:
-    """ "[+]etcd ok" and "[-]etcd failed: reason withheld" lines."""
+    """Parse /readyz output lines such as "[+]etcd ok" and "[-]etcd failed: reason withheld"."""
     found = (_CHECK.match(line) for line in body.splitlines())
     return tuple(HealthCheck(name=m[2], ok=m[1] == "+") for m in found if m)
 
@@ -107,10 +120,10 @@ def _minor(major: str, minor: str) -> str | None:
 
 
 async def _inflight(client: KubeClient, url: str) -> int | None:
-    """Return the number of requests in flight; None if it is not told in time.
+    """Return an API server's number of in-flight requests, or None if it is not available in time.
 
-    The gauge stands early in the sorted body, and reading stops after it. A missing value is no gap
-    in an observation: only the length of a wait depends on it.
+    The gauge appears early in the sorted metrics, so the rest is not read. A missing value does not
+    make the cluster state incomplete, because it only affects how long pawl waits.
     """
     total: float | None = None
     try:

@@ -1,7 +1,7 @@
-"""Requests to the API, by its common endpoint or to one API server's own address.
+"""An HTTP client for the Kubernetes API, via the cluster endpoint or a specific API server.
 
-Bodies stay raw bytes, decoded by msgspec into structs of only the fields that are read. That is why
-20,000 pods cost 1 to 2 s instead of the half minute of a client that builds whole models
+msgspec decodes each response into structs that contain only the fields that pawl uses. Listing
+20,000 pods therefore takes 1 to 2 s, compared with 30 s for a client that builds full models
 (bench/status.py).
 """
 
@@ -32,21 +32,24 @@ T = TypeVar("T")
 JSON = "application/json"
 PAGE = 500
 UNREADABLE = (msgspec.DecodeError, RecursionError)
-"""What an answer that is no JSON of its kind raises, or one that is nested too deep."""
+"""The exceptions raised for a response that is not the expected JSON or is nested too deeply."""
 BUSY_SECONDS = 1.0
 BUSY = (408, 429, 500, 502, 503, 504)
-"""HTTP statuses of an answer that may be another one a moment later. 500 is what an API server says
-of most that goes wrong in etcd, and of a webhook that it cannot call."""
+"""HTTP statuses of transient errors. An API server returns 500 for most etcd errors and for
+webhooks that it cannot call."""
 GONE = 410
-"""The API knows no more what was at a version (its etcd was compacted): a watch or a list cannot go
-on from there."""
+"""The HTTP status for a resource version that etcd has compacted. A watch or paginated list cannot
+continue from that version."""
 AGENT = f"pawl/{__version__}"
 DENIAL = 'admission webhook "'
-"""How the API begins what it says of a webhook's denial (apiserver, webhook/errors)."""
+"""The prefix of the API's error message for a webhook denial (apiserver, webhook/errors)."""
 
 
 class KubeRefused(StepFailed):
-    """The API said no. `code` is the HTTP status, `failure` its Status object."""
+    """The Kubernetes API rejected a request.
+
+    `code` is the HTTP status, and `failure` is the Status object in the response.
+    """
 
     def __init__(self, message: str, code: int, failure: Failure) -> None:
         self.code = code
@@ -55,20 +58,34 @@ class KubeRefused(StepFailed):
 
 
 class KubeDenied(KubeRefused):
-    """An admission webhook said no. It chooses status, reason and causes of that answer, so `code`
-    is 403 whatever it chose, and `failure` holds its words alone."""
+    """An admission webhook denied a request.
+
+    A webhook can choose any status, reason and causes, so pawl ignores them: `code` is always 403,
+    and `failure` contains only the message.
+    """
 
 
 class KubeBusy(KubeRefused, Unreachable):
-    """The API could not answer just now: it starts, ends, is flooded, or its etcd has no leader or
-    a disk that stalls. Nothing is decided by that, as by a server that is silent."""
+    """The Kubernetes API is temporarily unavailable.
+
+    The API server is starting, stopping or overloaded, or etcd has no leader or a stalled disk. As
+    with an unreachable server, the outcome of the request is unknown.
+    """
 
 
 class KubeClient:
-    """`endpoint` is the common one ("": the kubeconfig's); `servers` gives API servers' own URLs,
-    which are tried in turn when nothing answers there. `timeout` is the deadline of one request;
-    a large answer may take longer (`bounded.paced`). `gathered` keeps the lists while somebody
-    gathers them. `way` leads there."""
+    """A Kubernetes API client that fails over to individual API servers.
+
+    Args:
+        kubeconfig: The kubeconfig file with the credentials.
+        endpoint: The cluster endpoint, or "" to use the server in the kubeconfig.
+        timeout: The timeout of one request, in seconds. A large response may take longer (see
+            `bounded.paced`).
+        servers: Returns the URLs of the API servers, which are tried in order if the endpoint does
+            not respond.
+        gathered: The cache for list responses.
+        way: Creates the HTTP transport.
+    """
 
     def __init__(
         self,
@@ -89,7 +106,7 @@ class KubeClient:
         self.followed = Followed()
         name = context.cluster.tls_server_name
         self._verified = {"sni_hostname": name} if name else {}
-        """What each request says of the server's certificate, if that does not name its address."""
+        """Request extensions that set the TLS server name, if the kubeconfig overrides it."""
         tls = context.tls()
         headers = [("User-Agent", AGENT), ("Accept", JSON), *impersonation(context)]
         try:
@@ -102,7 +119,9 @@ class KubeClient:
                 transport=way(tls) or kept_alive(tls, context.proxy()),
             )
         except httpx2.InvalidURL as error:
-            raise unusable(kubeconfig, f"its `server` or `proxy-url` is no URL: {error}") from error
+            raise unusable(
+                kubeconfig, f"its `server` or `proxy-url` is not a valid URL: {error}"
+            ) from error
 
     async def get(
         self, path: str, kind: type[T], params: Mapping[str, str] | None = None, base: str = ""
@@ -110,7 +129,7 @@ class KubeClient:
         return self._decode(path, await self.raw(path, params, base=base), kind)
 
     async def find(self, path: str, kind: type[T], *codes: int) -> T | None:
-        """As `get`; None where the API refuses with one of `codes`, or 404: there is none."""
+        """Get an object, or return None if the API responds with 404 or one of `codes`."""
         try:
             return await self.get(path, kind)
         except KubeRefused as error:
@@ -126,19 +145,19 @@ class KubeClient:
         accept: str = JSON,
         base: str = "",
     ) -> bytes:
-        """Return the body as it is; the caller decodes it."""
+        """Send a GET request and return the undecoded response body."""
 
-        async def ask(accept: str) -> bytes:
+        async def fetch(accept: str) -> bytes:
             headers = {"Accept": accept}
             response = await self._request("GET", path, base=base, params=params, headers=headers)
             return response.content
 
         if self.gathered.open and params and "limit" in params:
-            return await self.gathered.page(path, params, accept, ask)
-        return await ask(accept)
+            return await self.gathered.page(path, params, accept, fetch)
+        return await fetch(accept)
 
     async def text(self, path: str, base: str) -> tuple[int, str]:
-        """Status and body, whatever the status (for /readyz, which says 500 with its reasons)."""
+        """Return a response's status and body, even for errors such as a 500 from /readyz."""
         response = await self._send("GET", f"{base}{path}", None, None, {})
         return response.status_code, response.text
 
@@ -149,18 +168,24 @@ class KubeClient:
         params: Mapping[str, str] | None = None,
         silence: float | None = None,
     ) -> AsyncGenerator[str, None]:
-        """Yield the body line by line; the connection is dropped when the caller stops. Only "\\n"
-        ends a line: an object may hold whatever else Python takes for an end.
+        r"""Yield a response body line by line, and close the connection when the caller stops.
 
-        `silence` makes it a watch, which may be as slow as it likes: it ends after so many seconds
-        in which nothing came.
+        Lines are split only at "\\n", because objects may contain other characters that Python
+        treats as line breaks.
+
+        For watches, set `silence`: the minimum transfer rate is then not enforced, and the request
+        fails after that many seconds without data.
         """
         url = f"{base}{path}"
         seconds = silence or self.timeout
         timeout = httpx2.Timeout(self.timeout, read=seconds)
-        asked: dict[str, Any] = {"params": params, "timeout": timeout, "extensions": self._verified}
+        options: dict[str, Any] = {
+            "params": params,
+            "timeout": timeout,
+            "extensions": self._verified,
+        }
         try:
-            async with begin(self._client, "GET", url, seconds, **asked) as response:
+            async with begin(self._client, "GET", url, seconds, **options) as response:
                 if response.status_code != 200:
                     self._refuse(path, await read(response, self.timeout))
                 lines = Lines(url)
@@ -174,7 +199,7 @@ class KubeClient:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Where the API may answer, in the order in which it is asked."""
+        """Return the API base URLs in the order in which they are tried."""
         return (self._endpoint, *self._servers())
 
     async def every(
@@ -185,12 +210,11 @@ class KubeClient:
         *,
         followed: bool = False,
     ) -> list[T]:
-        """Return all objects of a list; `followed` as in `pages`."""
+        """Return all objects of a list. See `pages` for `followed`."""
         return [o async for page in self.pages(path, item, params, followed=followed) for o in page]
 
     async def raw_pages(self, path: str) -> AsyncIterator[tuple[list[bytes], str]]:
-        """Return `PAGE` objects at a time as the API sends them, and the version at which a watch
-        goes on from there."""
+        """Yield each page of a list as raw objects, with the resource version to watch from."""
         async for page in self._pages(path, msgspec.Raw, None):
             yield [bytes(o) for o in page.items or ()], page.metadata.resource_version
 
@@ -203,10 +227,13 @@ class KubeClient:
         followed: bool = False,
         accept: str = JSON,
     ) -> AsyncIterator[tuple[T, ...]]:
-        """Return `PAGE` objects at a time, each page decoded at once: no whole list is held raw.
-        `followed`: what a watch has heard will do, where one keeps the whole list current."""
-        if followed and not params and (kept := await self.followed.objects(path)) is not None:
-            while batch := tuple(self._decode(path, o, item) for o in islice(kept, PAGE)):
+        """Yield a list in decoded pages of `PAGE` objects, without buffering the raw list.
+
+        If `followed` is set and a watch keeps the list current, read from the watch cache instead
+        of the API.
+        """
+        if followed and not params and (cached := await self.followed.objects(path)) is not None:
+            while batch := tuple(self._decode(path, o, item) for o in islice(cached, PAGE)):
                 yield batch
                 await anyio.lowlevel.checkpoint()
             return
@@ -223,7 +250,7 @@ class KubeClient:
             try:
                 page = decoder.decode(body)
             except UNREADABLE as error:
-                raise Unreachable(f"the API's answer to {path} cannot be read: {error}") from error
+                raise Unreachable(f"cannot parse the API's response to {path}: {error}") from error
             yield page
             if not page.metadata.more:
                 return
@@ -232,7 +259,7 @@ class KubeClient:
     async def send(
         self, method: str, path: str, body: Any, kind: type[T], *, patch: bool = False
     ) -> T:
-        """Write to the API; return its answer, or raise `KubeRefused` if that is not 2xx."""
+        """Send a write request and return the response. Raises `KubeRefused` unless it is 2xx."""
         content = "application/merge-patch+json" if patch else JSON
         response = await self._request(
             method,
@@ -244,7 +271,7 @@ class KubeClient:
         return self._decode(path, response.content, kind)
 
     async def done(self, method: str, path: str, body: Any, *but: int, patch: bool = False) -> bool:
-        """Write to the API; return False where it refuses with one of the codes `but`."""
+        """Send a write request, and return False if the API rejects it with a status in `but`."""
         try:
             await self.send(method, path, body, Anything, patch=patch)
         except KubeRefused as error:
@@ -286,7 +313,7 @@ class KubeClient:
         body: bytes | None,
         headers: dict[str, str],
     ) -> httpx2.Response:
-        for last in (False, True):
+        for is_last_attempt in (False, True):
             try:
                 response = await whole(
                     self._client,
@@ -299,16 +326,16 @@ class KubeClient:
                     extensions=self._verified,
                 )
             except (httpx2.RemoteProtocolError, httpx2.ReadError, httpx2.WriteError) as error:
-                # A kept connection that a stopping API server closed. Every write here is safe to
-                # repeat: it carries a UID or a resource version, or names its end state.
-                if last:
+                # A stopping API server closed a pooled connection. Every write is safe to retry,
+                # because it includes a UID or a resource version, or is idempotent.
+                if is_last_attempt:
                     raise self._unreachable(url, error) from error
                 continue
             except (httpx2.HTTPError, OSError) as error:
                 raise self._unreachable(url, error) from error
             busy = response.status_code in (429, 503) and "Retry-After" in response.headers
-            if busy and not last and "/eviction" not in url and "/readyz" not in url:
-                # A server that is shutting down says so; the next connection meets another one.
+            if busy and not is_last_attempt and "/eviction" not in url and "/readyz" not in url:
+                # The API server may be shutting down; the next connection reaches another server.
                 await anyio.sleep(BUSY_SECONDS)
                 continue
             return response
@@ -323,10 +350,10 @@ class KubeClient:
             failure = msgspec.json.decode(response.content, type=Failure)
         except msgspec.DecodeError:
             failure = Failure(message=response.text.strip()[:300])
-        said = failure.message or f"HTTP {response.status_code}"
-        why = f"the API refused {path}: {said}"
-        if said.startswith(DENIAL):
-            raise KubeDenied(why, 403, Failure(message=said, code=403))
+        message = failure.message or f"HTTP {response.status_code}"
+        why = f"the API refused {path}: {message}"
+        if message.startswith(DENIAL):
+            raise KubeDenied(why, 403, Failure(message=message, code=403))
         kind = KubeBusy if response.status_code in BUSY else KubeRefused
         raise kind(why, response.status_code, failure)
 
@@ -335,7 +362,7 @@ class KubeClient:
         try:
             return msgspec.json.decode(body, type=kind)
         except UNREADABLE as error:
-            raise Unreachable(f"the API's answer to {path} cannot be read: {error}") from error
+            raise Unreachable(f"cannot parse the API's response to {path}: {error}") from error
 
     async def aclose(self) -> None:
         await self._client.aclose()

@@ -1,5 +1,8 @@
-"""How a kubeconfig's user proves himself in each request: by a token, a password, or a plugin that
-gives tokens (client.authentication.k8s.io/v1 and v1beta1); and as whom he acts."""
+"""Authenticates Kubernetes API requests as the kubeconfig's user.
+
+Supports tokens, passwords, exec credential plugins that return tokens
+(client.authentication.k8s.io/v1 and v1beta1), and impersonation.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from pawl.probes.kubeconfig import Context, Plugin, unusable
 
 EXEC_SECONDS = 30.0
 FOR_PLUGINS = "client.authentication.k8s.io/exec"
-"""The extension of a cluster that its plugin is given as `config`."""
+"""The kubeconfig cluster extension that is passed to a credential plugin as `config`."""
 
 
 class _Status(msgspec.Struct):
@@ -35,8 +38,11 @@ class _ExecCredential(msgspec.Struct):
 
 
 def auth_of(context: Context) -> httpx2.Auth | None:
-    """Return what signs requests, None where the client certificate alone does. Raises
-    ConfigError."""
+    """Return the authentication handler for a kubeconfig, or None if it uses only a certificate.
+
+    Raises:
+        ConfigError: The authentication method is not supported.
+    """
     user = context.user
     if user.token or user.token_file:
         return TokenAuth(context)
@@ -52,22 +58,26 @@ def auth_of(context: Context) -> httpx2.Auth | None:
 
 
 def impersonation(context: Context) -> list[tuple[str, str]]:
-    """Return the headers that name whom the user acts as, [] for himself. Raises ConfigError."""
+    """Return the impersonation headers for a kubeconfig's user, or [] if none are configured.
+
+    Raises:
+        ConfigError: The user has `as-…` settings but no `as`.
+    """
     user = context.user
-    more = [("Impersonate-Uid", user.as_uid)] if user.as_uid else []
-    more += [("Impersonate-Group", group) for group in user.as_groups or ()]
-    more += [
+    headers = [("Impersonate-Uid", user.as_uid)] if user.as_uid else []
+    headers += [("Impersonate-Group", group) for group in user.as_groups or ()]
+    headers += [
         (f"Impersonate-Extra-{quote(key, safe='')}", value)
         for key, values in (user.as_user_extra or {}).items()
         for value in values
     ]
-    if more and not user.acts_as:
-        raise unusable(context.path, "its user has `as-…` settings without `as`, the name")
-    return [("Impersonate-User", user.acts_as), *more] if user.acts_as else []
+    if headers and not user.acts_as:
+        raise unusable(context.path, "its user has `as-…` settings without a user name in `as`")
+    return [("Impersonate-User", user.acts_as), *headers] if user.acts_as else []
 
 
 class TokenAuth(httpx2.Auth):
-    """Shows the kubeconfig's token, read anew for each request: files of tokens are rewritten."""
+    """Sends the kubeconfig's bearer token, rereading it per request because token files rotate."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -84,14 +94,14 @@ class TokenAuth(httpx2.Auth):
 
 
 class ExecAuth(httpx2.Auth):
-    """Runs the plugin when there is no token, when it has expired, and once after a 401."""
+    """Gets a bearer token from a credential plugin: initially, on expiry, and once after a 401."""
 
     def __init__(self, context: Context, plugin: Plugin) -> None:
         if plugin.interactive_mode == "Always":
             raise unusable(
                 context.path,
-                f"its plugin {plugin.command} wants somebody at the terminal (`interactiveMode: "
-                "Always`), and pawl works on without; name a client certificate or a token",
+                f"its plugin {plugin.command} requires a terminal (`interactiveMode: Always`), but "
+                "pawl runs unattended; use a client certificate or a token",
             )
         self._context = context
         self._plugin = plugin
@@ -125,7 +135,7 @@ class ExecAuth(httpx2.Auth):
         started = time.monotonic()
         try:
             with anyio.fail_after(EXEC_SECONDS):
-                done = await anyio.run_process(
+                result = await anyio.run_process(
                     [self._program(), *(plugin.args or ())],
                     stdin=subprocess.DEVNULL,
                     env=environment,
@@ -135,35 +145,36 @@ class ExecAuth(httpx2.Auth):
             log_exit([plugin.command], None, started)
             raise Unreachable(
                 f"the credential plugin {plugin.command} of the kubeconfig failed: "
-                f"{error or 'no answer in time'}"
+                f"{error or 'timed out'}"
             ) from error
-        log_exit([plugin.command], done.returncode, started)  # its arguments may be secrets
-        if done.returncode != 0:
-            # What it says may hold a token, and errors go into the journal and reports.
+        log_exit([plugin.command], result.returncode, started)  # its arguments may be secrets
+        if result.returncode != 0:
+            # The plugin's output may contain a token, and errors are written to the journal and
+            # reports.
             raise Unreachable(
-                f"the credential plugin {plugin.command} ended with code {done.returncode}; "
-                "`kubectl version` with this kubeconfig shows what it says"
+                f"the credential plugin {plugin.command} exited with status {result.returncode}; "
+                "run `kubectl version` with this kubeconfig to see its output"
             )
         try:
-            status = msgspec.json.decode(done.stdout, type=_ExecCredential).status
+            status = msgspec.json.decode(result.stdout, type=_ExecCredential).status
         except msgspec.DecodeError as error:
             raise Unreachable(
                 f"the credential plugin {plugin.command} printed no ExecCredential"
             ) from error
         if not status.token:
             raise Unreachable(
-                f"the credential plugin {plugin.command} gave no token; "
-                "pawl takes tokens from plugins, or certificates from the kubeconfig"
+                f"the credential plugin {plugin.command} returned no token; pawl supports only "
+                "tokens from plugins, so put client certificates in the kubeconfig"
             )
         return status
 
     def _program(self) -> str:
-        """Return what to run: a path counts from the kubeconfig's place, a name from $PATH."""
+        """Return the plugin executable: a path relative to the kubeconfig, or a name in $PATH."""
         command = self._plugin.command
         return str(self._context.path.absolute().parent / command) if os.sep in command else command
 
     def _cluster(self) -> dict[str, Any]:
-        """Return what a plugin may know of the cluster (`provideClusterInfo`)."""
+        """Return the cluster information for a credential plugin (`provideClusterInfo`)."""
         cluster = self._context.cluster
         known = {
             "server": cluster.server,

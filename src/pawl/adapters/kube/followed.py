@@ -1,15 +1,15 @@
-"""The lists of the Kubernetes API that watches keep current, for all who read them.
+"""A cache of Kubernetes API lists that watches keep current.
 
-    expect ──> put … ──> serve ──> put, drop, put … ──> lose ──> serve (it goes on where it stopped)
-      ^                                                  │
-      └─────────────────── 410 Gone ─────────────────────┘
+A list is reset (`expect`), filled (`put`) and marked as current (`serve`). Watch events then update
+it (`put`, `drop`). When its watch disconnects, the list is stale (`lose`) until the watch resumes.
+After a 410 Gone response, the list is reset and read again.
 
-A run that empties a thousand nodes needs to know all workloads a thousand times. It watches them
-anyway, so that each list is asked for once. While a watch hears nothing its list is not served:
-whoever reads then asks the API itself. So does, always, who is about to change what he has read.
+A run that drains a thousand nodes needs all workloads a thousand times. It already watches them, so
+each list is requested only once. Readers query the API directly while a list is stale, and always
+before they modify an object.
 
-Objects stay as the API sent them, packed one by one, because each reader decodes other fields of
-them: 5,000 pods of 7 kB take 5 MB (bench/emptying.py).
+Objects are stored as compressed raw JSON, because each reader decodes different fields. 5,000 pods
+of 7 kB each take 5 MB (bench/emptying.py).
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ class Meta(msgspec.Struct, frozen=True, kw_only=True, rename="camel", gc=False):
 
 
 class Named(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """Any object, as far as it is told from others of its kind."""
+    """The identifying metadata of any Kubernetes object."""
 
     metadata: Meta = Meta()
 
     @property
     def key(self) -> str:
-        """ "namespace/name", by which the API orders a list."""
+        """Return "namespace/name", the key by which the API sorts lists."""
         return f"{self.metadata.namespace}/{self.metadata.name}"
 
 
 class _List:
-    """`heard` is set once its watch has told something: a list, or why there is none."""
+    """One cached list. `heard` is set once the initial list request has succeeded or failed."""
 
     def __init__(self) -> None:
         self.heard = anyio.Event()
@@ -51,13 +51,13 @@ class _List:
 
 
 class Followed:
-    """Lists by their path. Empty while nothing is watched."""
+    """Caches watched Kubernetes lists by API path. The cache is empty if no watch is running."""
 
     def __init__(self) -> None:
         self._lists: dict[str, _List] = {}
 
     def expect(self, path: str) -> None:
-        """Forget the list, because it is about to be read anew; readers wait for that."""
+        """Clear a list before it is read again. Readers wait until the list is complete."""
         known = self._lists.get(path)
         if known is None or known.heard.is_set():
             self._lists[path] = _List()
@@ -65,11 +65,11 @@ class Followed:
             known.objects.clear()
 
     def serve(self, path: str) -> bool:
-        """Serve the list from now on; return whether it was not served before."""
+        """Mark a list as current, and return whether it was not current before."""
         found = self._lists[path]
-        before, found.current, found.refused = found.current, True, None
+        was_current, found.current, found.refused = found.current, True, None
         found.heard.set()
-        return not before
+        return not was_current
 
     def put(self, path: str, item: bytes) -> None:
         self._lists[path].objects[_key(item)] = zlib.compress(item, _FASTEST)
@@ -78,27 +78,30 @@ class Followed:
         self._lists[path].objects.pop(_key(item), None)
 
     def lose(self, path: str, refused: Exception | None = None) -> None:
-        """Serve the list no more, because its watch hears nothing. `refused`: what the API says to
-        everybody who asks for it, so that nobody needs to."""
+        """Mark a list as stale because its watch has failed.
+
+        If `refused` is given, readers receive that error instead of repeating the request.
+        """
         found = self._lists[path]
         found.current, found.refused = False, refused
         found.heard.set()
 
     def forget(self) -> None:
-        """Nothing is watched any more."""
+        """Discard all lists and wake up waiting readers, after the watches have stopped."""
         for found in self._lists.values():
             found.heard.set()
         self._lists.clear()
 
     def now(self, path: str) -> Iterator[bytes]:
-        """Return all objects of the path as they were heard of last, in the API's order. What the
-        watch hears while somebody still reads them changes nothing of that."""
+        """Return the cached objects of a list in API order, unaffected by later watch events."""
         objects = sorted(self._lists[path].objects.items())
         return (zlib.decompress(item) for _, item in objects)
 
     async def objects(self, path: str) -> Iterator[bytes] | None:
-        """Return all objects of the path, or None where no watch keeps them current. Raises what
-        the API has refused the list with."""
+        """Return the cached objects of a list, or None if no watch keeps the list current.
+
+        If the API rejected the list request, raise that error.
+        """
         found = self._lists.get(path)
         if found is None:
             return None

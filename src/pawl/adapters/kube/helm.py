@@ -1,8 +1,8 @@
-"""How Helm 3 stores its releases: one Secret or ConfigMap for each revision.
+"""Reads Helm 3 releases, which are stored as one Secret or ConfigMap per revision.
 
-Lists are metadata only, narrowed by Helm's own label, and revisions are fetched one by one (a list
-of whole releases has brought API servers down: helm#8977). Values and templates are skipped by the
-decoder: they are never held as an object, logged or kept.
+pawl lists only metadata, filtered by Helm's label, and fetches revisions individually, because
+listing full releases has crashed API servers (helm#8977). The decoder skips values and templates,
+so they are never decoded, logged or stored.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ Storage = Literal["Secret", "ConfigMap"]
 STORAGES: tuple[Storage, ...] = ("Secret", "ConfigMap")
 PATHS = {"Secret": "secrets", "ConfigMap": "configmaps"}
 LARGEST = 64_000_000
-"""Bytes of a release unpacked. Helm itself is bound by etcd's 1.5 MB a value, compressed."""
+"""Maximum size of a decompressed Helm release. etcd limits the compressed size to 1.5 MB."""
 HISTORY = ("superseded", "uninstalled", "uninstalling")
-"""States from which no `helm upgrade` starts."""
+"""Statuses of Helm revisions that `helm upgrade` never starts from."""
 _CRD_NAME = re.compile(rb"^  name:[ \t]*[\"']?([a-z0-9.-]+)", re.MULTILINE)
 _CRD_KIND = re.compile(rb"^kind:[ \t]*[\"']?CustomResourceDefinition", re.MULTILINE)
 
@@ -66,7 +66,7 @@ class _Hook(msgspec.Struct):
 
 
 class Release(msgspec.Struct):
-    """One revision as it is stored. Its manifests may hold Secrets: nothing of them is kept."""
+    """One stored revision of a Helm release. Its manifests may contain Secrets and are not kept."""
 
     info: _Info | None = None
     stored_chart: _Chart | None = msgspec.field(name="chart", default=None)
@@ -75,14 +75,14 @@ class Release(msgspec.Struct):
 
     @property
     def chart(self) -> Chart:
-        """Return what it is of."""
+        """Return the metadata of the release's chart, including the names of its CRDs."""
         stored = self.stored_chart or _Chart()
         crds = {name for file in stored.files or () for name in _crds(file)}
         return replace(stored.metadata or Chart(), crds=tuple(sorted(crds)))
 
 
 class Revision(msgspec.Struct, frozen=True, kw_only=True):
-    """Where one revision of a release is stored, from the labels alone."""
+    """The location and status of a Helm release revision, read from its labels."""
 
     storage: Storage
     namespace: str
@@ -100,14 +100,15 @@ class Revision(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def revisions(client: KubeClient, storage: Storage) -> list[Revision]:
-    """Return every revision that is stored so. Raises PawlError.
+    """Return all Helm release revisions in the given storage type. Raises PawlError.
 
-    The server picks Helm's objects, but not while lists are gathered: then a scan lists the
-    metadata of all objects in any case."""
-    picked = {} if client.gathered.open else {"labelSelector": "owner=helm"}
+    The API server filters by Helm's label, unless the list cache is enabled. In that case, a scan
+    lists the metadata of all objects anyway.
+    """
+    selector = {} if client.gathered.open else {"labelSelector": "owner=helm"}
     found: list[Revision] = []
     path = f"/api/v1/{PATHS[storage]}"
-    async for page in client.pages(path, _Stored, picked, accept=METADATA_LIST):
+    async for page in client.pages(path, _Stored, selector, accept=METADATA_LIST):
         found += (revision for item in page if (revision := _revision(storage, item.metadata)))
     return found
 
@@ -128,44 +129,46 @@ def _revision(storage: Storage, stored: BriefMeta) -> Revision | None:
 
 
 def in_use(found: Iterable[Revision]) -> list[Revision]:
-    """Return of each release the newest revision and the newest deployed one, the newest last,
-    when in a state that an upgrade starts from."""
+    """Return the revisions that `helm upgrade` could start from.
+
+    For each release, these are the latest revision and the latest deployed revision before it,
+    oldest first. Superseded and uninstalled revisions are excluded.
+    """
     by_release: dict[tuple[str, str], list[Revision]] = defaultdict(list)
     for revision in found:
         by_release[revision.namespace, revision.release].append(revision)
     chosen: list[Revision] = []
-    for _, own in sorted(by_release.items()):
-        own.sort(key=lambda r: r.number)
-        deployed = [r for r in own[:-1] if r.status == "deployed"][-1:]
-        chosen += [r for r in (*deployed, own[-1]) if r.status not in HISTORY]
+    for _, history in sorted(by_release.items()):
+        history.sort(key=lambda r: r.number)
+        deployed = [r for r in history[:-1] if r.status == "deployed"][-1:]
+        chosen += [r for r in (*deployed, history[-1]) if r.status not in HISTORY]
     return chosen
 
 
 async def fetch(client: KubeClient, revision: Revision) -> Release:
-    """Return a revision of a release. Raises PawlError."""
+    """Fetch and decode a Helm release revision. Raises PawlError."""
     holder = await client.get(revision.path, _Holder)
     payload = holder.data.release if holder.data else ""
     try:
         release = unpack(payload, encoded=revision.storage == "Secret")
     except ValueError as error:
-        said = f"{revision.storage} {revision.object} holds no Helm release: {error}"
-        raise PawlError(said) from error
+        message = f"{revision.storage} {revision.object} is not a valid Helm release: {error}"
+        raise PawlError(message) from error
     if client.gathered.open:
         client.gathered.charts[revision.path] = release.chart
     return release
 
 
 async def chart_of(client: KubeClient, revision: Revision) -> Chart:
-    """Return the chart of a revision, which is fetched only if nobody has done so while lists are
-    gathered. Raises PawlError."""
-    kept = client.gathered.charts.get(revision.path)
-    return kept or (await fetch(client, revision)).chart
+    """Return the chart of a Helm revision, from the list cache if possible. Raises PawlError."""
+    cached = client.gathered.charts.get(revision.path)
+    return cached or (await fetch(client, revision)).chart
 
 
 def unpack(payload: str, *, encoded: bool) -> Release:
-    """Return the release in a payload; raise ValueError if it holds none.
+    """Decode a stored Helm release, or raise ValueError if the payload is invalid.
 
-    A payload is base64 of gzip of JSON, and in a Secret base64 again (`encoded`).
+    A payload is base64-encoded, gzipped JSON. A Secret adds a second base64 layer (`encoded`).
     """
     try:
         data = base64.b64decode(payload, validate=True)
@@ -175,14 +178,14 @@ def unpack(payload: str, *, encoded: bool) -> Release:
             unzip = zlib.decompressobj(wbits=31)
             data = unzip.decompress(data, LARGEST)
             if not unzip.eof:
-                raise ValueError(f"it is cut short, or larger than {LARGEST:,} bytes")
+                raise ValueError(f"it is truncated, or larger than {LARGEST:,} bytes")
         return msgspec.json.decode(data, type=Release)
     except (binascii.Error, zlib.error, *UNREADABLE) as error:
         raise ValueError(str(error)) from None
 
 
 def _crds(file: _File) -> list[str]:
-    """Names of the CRDs in one file of a chart's `crds/`, told without parsing the YAML."""
+    """Return the CRD names in a file of a chart's `crds/` directory, without parsing the YAML."""
     if not file.name.startswith("crds/"):
         return []
     try:

@@ -41,7 +41,7 @@ def with_api_server_flags(text: str, flags: Iterable[str]) -> str:
 
 
 def for_version(text: str, version: str) -> str:
-    """Return the configuration as the kubeadm of `version` needs it.
+    """Return the ClusterConfiguration updated for the given kubeadm version.
 
     `kubernetesVersion` is raised to `version`, and the frozen image registry is replaced.
     """

@@ -1,5 +1,4 @@
-"""Leases over the API: pawl's own, and those by which controller-managers and schedulers choose who
-works."""
+"""Manages pawl's own Lease and the leader election Leases of control plane components."""
 
 from __future__ import annotations
 
@@ -11,21 +10,22 @@ from pawl.ports.clock import Clock
 from pawl.ports.lease import LEASES, NAME, NAMESPACE, LeaseRecord
 
 CONFLICT = (404, 409)
-"""What a write of a Lease that is gone, or was written by somebody else, is answered with."""
+"""HTTP statuses for a write to a Lease that was deleted or modified concurrently."""
 NOT_OURS = (403, 404, 409)
-"""Not allowed to write it, gone, or somebody else wrote first: it expires by itself."""
+"""HTTP statuses for a Lease that pawl cannot release (forbidden, deleted, or modified
+concurrently). The Lease then expires on its own."""
 
 
 class ApiLease:
-    """`clock` gives the times in the object, which nobody but a person reads."""
+    """Reads and writes pawl's Lease. The timestamps from `clock` are only informational."""
 
     def __init__(self, client: KubeClient, clock: Clock) -> None:
         self._client = client
         self._clock = clock
 
     async def read(self) -> LeaseRecord | None:
-        read = await self._client.find(f"{LEASES}/{NAME}", LeaseObject)
-        return _record(read) if read else None
+        lease = await self._client.find(f"{LEASES}/{NAME}", LeaseObject)
+        return _record(lease) if lease else None
 
     async def write(self, wanted: LeaseRecord, over: LeaseRecord | None) -> LeaseRecord | None:
         now = micro_time(self._clock.now())
@@ -45,16 +45,16 @@ class ApiLease:
                     "metadata": {"name": NAME, "namespace": NAMESPACE},
                     "spec": spec,
                 }
-                made = await self._client.send("POST", LEASES, body, LeaseObject)
+                written = await self._client.send("POST", LEASES, body, LeaseObject)
             else:
                 body = {"metadata": {"resourceVersion": over.version}, "spec": spec}
                 path = f"{LEASES}/{NAME}"
-                made = await self._client.send("PATCH", path, body, LeaseObject, patch=True)
+                written = await self._client.send("PATCH", path, body, LeaseObject, patch=True)
         except KubeRefused as error:
             if error.code in CONFLICT:
                 return None
             raise
-        return _record(made)
+        return _record(written)
 
 
 def _record(read: LeaseObject) -> LeaseRecord:
@@ -68,23 +68,23 @@ def _record(read: LeaseObject) -> LeaseRecord:
 
 
 class ApiHolders:
-    """`Holders` over the API."""
+    """Reads and releases the leader election Leases of control plane components."""
 
     def __init__(self, client: KubeClient, clock: Clock) -> None:
         self._client = client
         self._clock = clock
 
     async def holder(self, component: str) -> str | None:
-        read = await self._client.find(f"{LEASES}/{component}", LeaseObject, 403)
-        return (read.spec.holder or "") if read else None
+        lease = await self._client.find(f"{LEASES}/{component}", LeaseObject, 403)
+        return (lease.spec.holder or "") if lease else None
 
     async def free(self, component: str, holder: str) -> bool:
-        read = await self._client.find(f"{LEASES}/{component}", LeaseObject, 403)
-        if read is None or read.spec.holder != holder:
+        lease = await self._client.find(f"{LEASES}/{component}", LeaseObject, 403)
+        if lease is None or lease.spec.holder != holder:
             return False
         now = micro_time(self._clock.now())
         body = {
-            "metadata": {"resourceVersion": read.metadata.resource_version},
+            "metadata": {"resourceVersion": lease.metadata.resource_version},
             "spec": {  # as client-go's LeaderElector writes it when it releases
                 "holderIdentity": "",
                 "leaseDurationSeconds": 1,

@@ -1,13 +1,13 @@
-"""The lists of the Kubernetes API that one plan has read, kept for all who read them.
+"""Caches Kubernetes API lists while a plan is created.
 
-An observation, the moves of pods, the add-ons and the scan each decode other fields of the same
-objects. While lists are gathered, the first who asks for a page gets it from the API, and the
-others get that page again: the API server works once, and all of them judge the same moment.
+Cluster observation, workload move planning, add-on detection and the scan each decode different
+fields of the same objects. While the cache is enabled, each page is requested only once. This
+reduces API server load, and all checks evaluate the same snapshot.
 
-Pages are kept packed; those of 20,000 pods add some 20 MB to a process (bench/status.py). Whoever
-wants metadata alone is given whole objects where somebody else needs them whole. Values of
-ConfigMaps can be large and are not kept: their metadata is, so whoever reads the values goes first.
-Of a Helm release only the chart is kept, so whoever reads the manifests goes first too.
+Pages are stored compressed; 20,000 pods add about 20 MB to the process (bench/status.py). A request
+for metadata returns full objects if another reader needs them in full. For ConfigMaps, which can be
+large, only metadata is cached, so readers of their data must run first. For Helm releases, only the
+chart is cached, so readers of their manifests must also run first.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _WHOLE = frozenset(PATHS.values()) - {_VALUES}
 _FASTEST = 1
 
 Key = tuple[str, str, str, str]
-"""Path, selectors of labels and of fields, and the token by which a list goes on."""
+"""The cache key of a page: API path, label selector, field selector and continue token."""
 
 
 class _Bare(msgspec.Struct, frozen=True):
@@ -41,19 +41,19 @@ class _Page(msgspec.Struct, frozen=True):
 
 
 class ListCache:
-    """Keeps nothing until `gathering`."""
+    """A cache of Kubernetes list pages, which is active only inside a `gathering` block."""
 
     def __init__(self) -> None:
         self.open = False
         self._whole: dict[Key, bytes] = {}
         self._metadata: dict[Key, bytes] = {}
         self.charts: dict[str, Chart] = {}
-        """By the path of a release's revision."""
+        """Cached Helm charts, by the API path of their release revision."""
         self._asking: defaultdict[Key, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     @contextmanager
     def gathering(self) -> Iterator[None]:
-        """Keep what is listed until the end of the block."""
+        """Cache list responses until the end of the `with` block."""
         self.open = True
         try:
             yield
@@ -62,7 +62,7 @@ class ListCache:
             self.forget()
 
     def forget(self) -> None:
-        """Let the next reading be a new one."""
+        """Clear the cache, so that the next requests go to the API."""
         self._whole.clear()
         self._metadata.clear()
         self.charts.clear()
@@ -74,24 +74,28 @@ class ListCache:
         accept: str,
         ask: Callable[[str], Awaitable[bytes]],
     ) -> bytes:
-        """Return one page of a list; where it is not kept, from the API (`ask`, by the form that is
-        accepted). A refusal is not kept."""
+        """Return one page of a list, from the cache if possible. Errors are not cached.
+
+        On a cache miss, call `ask` with the Accept header to request the page from the API.
+        """
         labels, fields = query.get("labelSelector", ""), query.get("fieldSelector", "")
         key = path, labels, fields, query.get("continue", "")
         async with self._asking[key]:
-            bare = accept == METADATA_LIST
-            packed = self._whole.get(key) or (self._metadata.get(key) if bare else None)
-            if packed is not None:
-                return zlib.decompress(packed)
-            if bare and path not in _WHOLE:
+            metadata_only = accept == METADATA_LIST
+            compressed = self._whole.get(key) or (
+                self._metadata.get(key) if metadata_only else None
+            )
+            if compressed is not None:
+                return zlib.decompress(compressed)
+            if metadata_only and path not in _WHOLE:
                 body = await ask(accept)
                 self._metadata[key] = zlib.compress(body, _FASTEST)
                 return body
             body = await ask("application/json")
             if path == _VALUES:
-                with suppress(msgspec.DecodeError):  # whoever asked for it says so
-                    bare_page = msgspec.json.encode(msgspec.json.decode(body, type=_Page))
-                    self._metadata[key] = zlib.compress(bare_page, _FASTEST)
+                with suppress(msgspec.DecodeError):  # the caller reports the decoding error
+                    metadata_page = msgspec.json.encode(msgspec.json.decode(body, type=_Page))
+                    self._metadata[key] = zlib.compress(metadata_page, _FASTEST)
             else:
                 self._whole[key] = zlib.compress(body, _FASTEST)
             return body

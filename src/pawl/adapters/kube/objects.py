@@ -1,7 +1,7 @@
-"""What only a reader of the live API meets: answers, errors, Leases, what controllers count.
+"""Structs for data that only the live Kubernetes API returns: lists, errors, Leases and status.
 
-Pods, nodes, budgets and webhooks are in `pawl.workloads` (`pod_objects`, `objects`), with what all
-objects have in common (`object_parts`): manifests have them too.
+Pods, nodes, PDBs and webhooks also appear in manifests, so their structs are in `pawl.workloads`
+(`pod_objects`, `objects`), together with the common fields (`object_parts`).
 """
 
 from __future__ import annotations
@@ -36,8 +36,10 @@ class Details(Api, frozen=True, kw_only=True):
 METADATA_LIST = (
     "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json;q=0.5"
 )
-"""What a client accepts that wants the metadata of a list alone. An aggregated API may know full
-objects only: decoded, they come to the same."""
+"""The Accept header that requests only the metadata of a list.
+
+An aggregated API may return full objects instead, which decode to the same result.
+"""
 
 
 class ListMeta(Api, frozen=True, kw_only=True):
@@ -46,7 +48,7 @@ class ListMeta(Api, frozen=True, kw_only=True):
 
 
 class Chart(Api, frozen=True, kw_only=True):
-    """What a Helm release is of. `crds` are names of CRDs in the chart's `crds/`."""
+    """The metadata of a Helm chart. `crds` lists the CRD names in the chart's `crds/` directory."""
 
     name: str = ""
     version: str = ""
@@ -56,8 +58,10 @@ class Chart(Api, frozen=True, kw_only=True):
 
 
 class Failure(Api, frozen=True, kw_only=True):
-    """A Status object of kind Failure. A list whose token has expired says in `metadata` how it may
-    go on."""
+    """A Kubernetes Status object that describes a failed request.
+
+    If a list's continue token has expired, `metadata` contains a token to continue with.
+    """
 
     message: str = ""
     reason: str = ""
@@ -66,12 +70,12 @@ class Failure(Api, frozen=True, kw_only=True):
     metadata: ListMeta = ListMeta()
 
     def __post_init__(self) -> None:
-        """Escape the message, because it may be a webhook's own words."""
+        """Escape the message, because it may contain untrusted text from a webhook."""
         force_setattr(self, "message", line(self.message))
 
 
 class Page(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
-    """An empty list of partial metadata has `items: null`."""
+    """One page of a Kubernetes list. An empty metadata-only list has `items: null`."""
 
     items: tuple[T, ...] | None
     metadata: ListMeta = ListMeta()
@@ -82,14 +86,14 @@ class Usage(Api, frozen=True, kw_only=True):
 
 
 class MeasuredPod(Api, frozen=True, kw_only=True):
-    """A pod of metrics.k8s.io."""
+    """The resource usage of a pod, from the metrics.k8s.io API."""
 
     metadata: BriefMeta
     containers: tuple[Usage, ...] | None = None
 
     @property
     def cpu(self) -> int:
-        """Thousandths of a core that all its containers use."""
+        """Return the total CPU usage of the pod's containers, in millicores."""
         return sum(parse((c.usage or {}).get("cpu", "0"), 1e-3) for c in self.containers or ())
 
 
@@ -114,7 +118,7 @@ class WorkloadSpec(Api, frozen=True, kw_only=True):
 
     @property
     def wanted(self) -> int:
-        """Pods that it shall have: one where it does not say."""
+        """Return the desired number of replicas, which defaults to 1."""
         return 1 if self.replicas is None else self.replicas
 
 
@@ -130,7 +134,7 @@ class WorkloadStatus(Api, frozen=True, kw_only=True):
 
 
 class WorkloadObject(Api, frozen=True, kw_only=True):
-    """A controller of pods, as far as how many it has, and of which images."""
+    """The replica counts and container images of a workload, such as a Deployment."""
 
     metadata: MetaPart
     spec: WorkloadSpec = WorkloadSpec()
@@ -163,7 +167,7 @@ class LeaseSpec(Api, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def micro_time(at: float) -> str:
-    """Seconds since the epoch as the API's MicroTime."""
+    """Format a Unix timestamp as a Kubernetes MicroTime."""
     return datetime.fromtimestamp(at, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
@@ -182,7 +186,7 @@ class Attachment(Api, frozen=True, kw_only=True):
 
 
 class VersionInfo(Api, frozen=True, kw_only=True):
-    """/version, with the emulated version since 1.33 (KEP-4330)."""
+    """The API server's /version response, with the emulated version since 1.33 (KEP-4330)."""
 
     git_version: str = ""
     emulation_major: str = ""
@@ -192,4 +196,4 @@ class VersionInfo(Api, frozen=True, kw_only=True):
 
 
 class Anything(msgspec.Struct, frozen=True, kw_only=True):
-    """An answer whose content does not matter."""
+    """An API response whose content is ignored."""

@@ -1,8 +1,9 @@
-"""Names of objects as parts of a path of the API.
+"""Builds Kubernetes API paths from object names, preventing path traversal.
 
-Many come from fields that the API does not check (a volume's ConfigMap, a webhook's Service, an
-annotation), and pawl asks as an administrator: `x/../../kube-system/secrets/y` would read another
-object, `x/proxy/reset` have the API call a pod.
+Many names come from fields that the API does not validate, such as a volume's ConfigMap, a
+webhook's Service or an annotation. pawl has administrator access, so
+`x/../../kube-system/secrets/y` would read a different object, and `x/proxy/reset` would make the
+API server call a pod.
 """
 
 from __future__ import annotations
@@ -17,18 +18,18 @@ LONGEST = 253
 
 
 def segment(name: str) -> str:
-    """Return the name as one part of a path; raise `KubeRefused` (404) for an impossible one.
+    """Return an object name as a URL path segment, or raise `KubeRefused` (404) if it is invalid.
 
-    See apimachinery `pkg/api/validation/path`; names have 253 letters at most.
+    The rules are from apimachinery `pkg/api/validation/path`. Names have at most 253 characters.
     """
     if name in ("", ".", "..") or "/" in name or "%" in name or len(name) > LONGEST:
-        said = f"there is no object called {name[:LONGEST]!r}"
-        raise KubeRefused(said, 404, Failure(message=said, code=404))
+        message = f"there is no object called {name[:LONGEST]!r}"
+        raise KubeRefused(message, 404, Failure(message=message, code=404))
     return quote(name, safe="")
 
 
 def within(namespace: str, kind: str) -> str:
-    """Return where the objects of a kind are listed that one namespace has."""
+    """Return the API path that lists the objects of a kind in a namespace."""
     group, _, kinds = PATHS[kind].rpartition("/")
     return f"{group}/namespaces/{segment(namespace)}/{kinds}"
 

@@ -1,4 +1,4 @@
-"""Pods and nodes as those who move them see them."""
+"""Converts API pods and nodes to the structs that are used for draining nodes."""
 
 from __future__ import annotations
 
@@ -55,13 +55,13 @@ def pod_of(pod: MovingPod) -> Pod:
 
 
 def node_of(node: NodePart) -> WatchedNode:
-    has = node.status.allocatable or {}
+    allocatable = node.status.allocatable or {}
     return WatchedNode(
         name=node.metadata.name,
         ready=node.status.ready,
         unschedulable=node.spec.unschedulable,
         closed=any(t.key == CLOSED.key for t in node.spec.taints or ()),
-        cpu=parse(has.get("cpu", "0"), MILLI),
-        memory=parse(has.get("memory", "0")),
-        pods=parse(has.get("pods", "0")),
+        cpu=parse(allocatable.get("cpu", "0"), MILLI),
+        memory=parse(allocatable.get("memory", "0")),
+        pods=parse(allocatable.get("pods", "0")),
     )

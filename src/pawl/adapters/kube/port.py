@@ -1,4 +1,4 @@
-"""The `Kube` port: cordons, taints, evictions. All verbs are idempotent."""
+"""Implements the `Kube` port: cordons, taints and evictions. All operations are idempotent."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from pawl.workloads.quantity import MILLI, parse
 _SCALED = ("Deployment", "ReplicaSet", "StatefulSet")
 _CONFIG = object_path("kube-system", "ConfigMap", "kubeadm-config")
 KUBEADM = "ClusterConfiguration"
-"""Where that ConfigMap holds the configuration of the cluster, as YAML."""
+"""The key in the kubeadm-config ConfigMap that holds the ClusterConfiguration as YAML."""
 CONFLICTS = 5
 OVERLAPPING = "This pod has more than one PodDisruptionBudget"
 _BUDGET = re.compile(r"disruption budget (\S+) ")
@@ -41,10 +41,10 @@ def node_path(node: str) -> str:
 
 
 class ApiKube:
-    """`Kube` over the API."""
+    """Implements `Kube` with the Kubernetes API."""
 
     def __init__(self, client: KubeClient, longest_wait: float = LAST_WAIT) -> None:
-        """`longest_wait`: seconds between two tries of a watch that gets no answer."""
+        """Initialize with `longest_wait`, the maximum backoff in seconds for a failed watch."""
         self._client = client
         self._longest_wait = longest_wait
 
@@ -53,27 +53,27 @@ class ApiKube:
         return tuple(pod_of(p) for p in await self._client.every(PATHS["Pod"], MovingPod, selector))
 
     async def cordon(self, node: str, owner: str) -> bool:
-        """Cordon the node with our mark; return False if somebody else has cordoned it.
+        """Cordon a node and annotate it with `owner`. Return False if someone else cordoned it.
 
-        Mark and cordon are one patch on the version that was read, so that a cordon which somebody
-        else sets in between is never taken for ours.
+        The cordon and the annotation are one patch with a resource version precondition, so pawl
+        never mistakes a concurrent cordon for its own.
         """
         for _ in range(CONFLICTS):
-            read = await self._node(node)
-            if read.spec.unschedulable:
-                return (read.metadata.annotations or {}).get(CORDONED_BY) == owner
-            if await self._patch(read, {CORDONED_BY: owner}, {"unschedulable": True}):
+            current = await self._node(node)
+            if current.spec.unschedulable:
+                return (current.metadata.annotations or {}).get(CORDONED_BY) == owner
+            if await self._patch(current, {CORDONED_BY: owner}, {"unschedulable": True}):
                 return True
-        raise Temporary(f"node {node} changes too fast to be cordoned", delay=2.0)
+        raise Temporary(f"cannot cordon node {node}: repeated update conflicts", delay=2.0)
 
     async def uncordon(self, node: str, owner: str) -> None:
         for _ in range(CONFLICTS):
-            read = await self._client.find(node_path(node), NodePart)
-            if read is None or (read.metadata.annotations or {}).get(CORDONED_BY) != owner:
+            current = await self._client.find(node_path(node), NodePart)
+            if current is None or (current.metadata.annotations or {}).get(CORDONED_BY) != owner:
                 return
-            if await self._patch(read, {CORDONED_BY: None}, {"unschedulable": None}):
+            if await self._patch(current, {CORDONED_BY: None}, {"unschedulable": None}):
                 return
-        raise Temporary(f"node {node} changes too fast to be uncordoned", delay=2.0)
+        raise Temporary(f"cannot uncordon node {node}: repeated update conflicts", delay=2.0)
 
     async def taint(self, node: str, taint: Taint) -> None:
         await self._taints(node, taint, there=True)
@@ -82,11 +82,14 @@ class ApiKube:
         await self._taints(node, taint, there=False)
 
     async def _taints(self, node: str, taint: Taint, *, there: bool) -> None:
-        """Add or remove exactly this taint. One of the same key with another value is somebody
-        else's (the cluster autoscaler's, say): it stays, and stands for ours."""
+        """Add or remove a taint on a node.
+
+        A taint with the same key and effect but a different value belongs to someone else, such as
+        the cluster autoscaler. It is never removed, and pawl does not add its own taint next to it.
+        """
         for _ in range(CONFLICTS):
             try:
-                read = await self._node(node)
+                current = await self._node(node)
             except KubeRefused as error:
                 if error.code == 404 and not there:
                     return
@@ -94,16 +97,18 @@ class ApiKube:
             raw = await self._client.get(node_path(node), dict[str, Any])
             taints: list[dict[str, str]] = raw["spec"].get("taints") or []
             same = [t for t in taints if (t["key"], t["effect"]) == (taint.key, taint.effect)]
-            mine = [t for t in same if t.get("value", "") == taint.value]
-            if (there and same) or (not there and not mine):
+            exact_matches = [t for t in same if t.get("value", "") == taint.value]
+            if (there and same) or (not there and not exact_matches):
                 return
             new = {"key": taint.key, "value": taint.value, "effect": taint.effect}
-            after = [*taints, new] if there else [t for t in taints if t not in mine]
-            if raw["metadata"]["resourceVersion"] == read.metadata.resource_version and (
-                await self._patch(read, {}, {"taints": after or None})
+            after = [*taints, new] if there else [t for t in taints if t not in exact_matches]
+            if raw["metadata"]["resourceVersion"] == current.metadata.resource_version and (
+                await self._patch(current, {}, {"taints": after or None})
             ):
                 return
-        raise Temporary(f"node {node} changes too fast to be tainted", delay=2.0)
+        raise Temporary(
+            f"cannot change the taints of node {node}: repeated update conflicts", delay=2.0
+        )
 
     async def _node(self, node: str) -> NodePart:
         return await self._client.get(node_path(node), NodePart)
@@ -121,13 +126,13 @@ class ApiKube:
         )
 
     async def evict(self, pod: Pod) -> Evicted:
-        own = object_path(pod.namespace, "Pod", pod.name)
-        # The UID stands in the eviction too, but there the server retries a mismatch for 10 s.
+        path = object_path(pod.namespace, "Pod", pod.name)
+        # The eviction also has a UID precondition, but the API server retries a mismatch for 10 s.
         try:
-            now = await self._client.get(own, MovingPod)
+            live_pod = await self._client.get(path, MovingPod)
         except KubeRefused as error:
             return _refused(error)
-        if now.metadata.uid != pod.uid:
+        if live_pod.metadata.uid != pod.uid:
             return Evicted(ok=True, why="already gone: another pod has its name")
         body = {
             "apiVersion": "policy/v1",
@@ -136,7 +141,7 @@ class ApiKube:
             "deleteOptions": {"preconditions": {"uid": pod.uid}},
         }
         try:
-            await self._client.send("POST", f"{own}/eviction", body, Anything)
+            await self._client.send("POST", f"{path}/eviction", body, Anything)
         except KubeRefused as error:
             return _refused(error)
         return Evicted(ok=True)
@@ -147,12 +152,14 @@ class ApiKube:
         await self._client.done("DELETE", path, body, 404, 409)
 
     async def allowances(self, pod: Pod) -> dict[str, int]:
-        """Budget -> what it allows now, of those that select the pod. Without a status that is up
-        to date a budget allows nothing. {} for a pod that is gone."""
-        now = await self._client.find(object_path(pod.namespace, "Pod", pod.name), MovingPod)
-        if now is None:
+        """Return the number of allowed disruptions for each PDB that selects the pod.
+
+        A PDB with an outdated status allows none. The result is empty if the pod no longer exists.
+        """
+        live_pod = await self._client.find(object_path(pod.namespace, "Pod", pod.name), MovingPod)
+        if live_pod is None:
             return {}
-        labels = now.metadata.labels or {}
+        labels = live_pod.metadata.labels or {}
         budgets = within(pod.namespace, "PodDisruptionBudget")
         return {
             b.metadata.name: b.allowed
@@ -161,13 +168,13 @@ class ApiKube:
         }
 
     async def release(self, pod: Pod, owner: str) -> bool:
-        """One patch on the pod of that UID: without the label its ReplicaSet lets go of it."""
-        marks = {RELEASED_BY: owner, RELEASED_FROM: pod.owner}
-        return await self._relabel(pod, {HASH: None, RELEASED: pod.template}, marks)
+        """Detach a pod from its ReplicaSet by removing its template hash label in one patch."""
+        annotations = {RELEASED_BY: owner, RELEASED_FROM: pod.owner}
+        return await self._relabel(pod, {HASH: None, RELEASED: pod.template}, annotations)
 
     async def take_back(self, pod: Pod) -> None:
-        gone = {RELEASED_BY: None, RELEASED_FROM: None}
-        await self._relabel(pod, {HASH: pod.template, RELEASED: None}, gone)
+        cleared = {RELEASED_BY: None, RELEASED_FROM: None}
+        await self._relabel(pod, {HASH: pod.template, RELEASED: None}, cleared)
 
     async def _relabel(
         self, pod: Pod, labels: dict[str, str | None], annotations: dict[str, Any]
@@ -189,7 +196,7 @@ class ApiKube:
     async def replica_status(self, namespace: str, owner: str) -> ReplicaStatus:
         """Count the Ready pods in a fresh list, because a controller's own status lags behind."""
         kind, _, name = owner.partition("/")
-        if kind not in _SCALED:  # somebody has written over the mark of a pod that was released
+        if kind not in _SCALED:  # the annotation of a detached pod was overwritten
             return ReplicaStatus(ready=0, wanted=0)
         found = await self._client.find(object_path(namespace, kind, name), WorkloadObject)
         if found is None:
@@ -197,7 +204,7 @@ class ApiKube:
         labels = (found.spec.selector.match_labels if found.spec.selector else None) or {}
         selector = {"labelSelector": ",".join(f"{k}={v}" for k, v in labels.items())}
         pods = await self._client.every(within(namespace, "Pod"), MovingPod, selector)
-        own = [
+        owned_pods = [
             p
             for p in pods
             if p.metadata.deleted is None
@@ -205,33 +212,33 @@ class ApiKube:
             and (kind, name) in ((by.kind, by.name), above(by.kind, by.name, p.metadata.labels))
         ]
         return ReplicaStatus(
-            ready=sum(p.status.ready for p in own),
+            ready=sum(p.status.ready for p in owned_pods),
             wanted=found.spec.wanted,
-            pending=next((_pending(p) for p in own if not p.spec.node_name), ""),
+            pending=next((_pending(p) for p in owned_pods if not p.spec.node_name), ""),
         )
 
     async def kubeadm_config(self) -> str:
-        read = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
-        return (read.data or {}).get(KUBEADM, "")
+        current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        return (current.data or {}).get(KUBEADM, "")
 
     async def tell_kubeadm(self, version: str) -> None:
-        read = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
-        text = (read.data or {}).get(KUBEADM, "")
+        current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        text = (current.data or {}).get(KUBEADM, "")
         if text and (changed := for_version(text, version)) != text:
-            await self._write_kubeadm_config(read, changed)
+            await self._write_kubeadm_config(current, changed)
 
     async def add_kubeadm_flags(self, flags: Sequence[str]) -> None:
-        read = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
-        text = (read.data or {}).get(KUBEADM, "")
+        current = await self._client.find(_CONFIG, ConfigMapPart) or ConfigMapPart()
+        text = (current.data or {}).get(KUBEADM, "")
         if (changed := with_api_server_flags(text, flags)) != text:
-            await self._write_kubeadm_config(read, changed)
+            await self._write_kubeadm_config(current, changed)
 
     async def _write_kubeadm_config(self, read: ConfigMapPart, text: str) -> None:
         """Replace the ClusterConfiguration, unless the ConfigMap has changed since it was read."""
         metadata = {"resourceVersion": read.metadata.resource_version}
         body = {"metadata": metadata, "data": {KUBEADM: text}}
         if not await self._client.done("PATCH", _CONFIG, body, 409, patch=True):
-            raise Temporary("somebody else changes kubeadm-config", delay=1.0)
+            raise Temporary("the kubeadm-config ConfigMap was modified concurrently", delay=1.0)
 
     async def watch(self, tell: Tell) -> None:
         await watch(self._client, tell, self._longest_wait)
@@ -241,10 +248,10 @@ class ApiKube:
             used = await self._client.every(
                 f"/apis/metrics.k8s.io/v1beta1/namespaces/{namespace}/pods", MeasuredPod
             )
-        except (KubeRefused, Unreachable):  # nobody measures, or whoever does is moving himself
+        except (KubeRefused, Unreachable):  # the metrics server is missing or being moved
             return {}
-        limited = await self._client.every(within(namespace, "Pod"), MovingPod)
-        limits = {p.metadata.name: cpu for p in limited if (cpu := _most_cpu(p))}
+        pods = await self._client.every(within(namespace, "Pod"), MovingPod)
+        limits = {p.metadata.name: cpu for p in pods if (cpu := _most_cpu(p))}
         return {
             m.metadata.name: m.cpu / limits[m.metadata.name]
             for m in used
@@ -260,7 +267,7 @@ class ApiKube:
 
 
 def _most_cpu(pod: MovingPod) -> int:
-    """Return the thousandths of a core that the pod may use, 0 where a container has no limit."""
+    """Return a pod's total CPU limit in millicores, or 0 if any container has no limit."""
     limits = [
         (c.resources.limits or {}).get("cpu") if c.resources else None
         for c in pod.spec.containers or ()
@@ -269,18 +276,21 @@ def _most_cpu(pod: MovingPod) -> int:
 
 
 def _replaced(error: KubeRefused) -> bool:
-    """Whether another object has this name now (409, "Precondition failed: UID in …")."""
+    """Return whether a request failed because the object was recreated with a different UID."""
     return error.code == 409 and "UID" in error.failure.message
 
 
 def _refused(error: KubeRefused) -> Evicted:
-    """404: gone already. 409: another pod has this name now, so ours is gone too. 429: a budget
-    says not now. A webhook's denial or a server's error can pass; being forbidden does not,
-    unless the namespace is being deleted, which ends the pod too."""
-    said = error.failure.message or str(error)
+    """Convert the API error of an eviction request to an eviction result.
+
+    404 and a UID mismatch (409) mean that the pod is already gone. 429 means that a PDB currently
+    blocks the eviction. Webhook denials and server errors are retried. A forbidden request is
+    retried only if the namespace is being deleted, which also deletes the pod.
+    """
+    message = error.failure.message or str(error)
     causes = (error.failure.details.causes if error.failure.details else None) or ()
     if isinstance(error, KubeDenied):
-        return Evicted(ok=False, why=said)
+        return Evicted(ok=False, why=message)
     if error.code == 404 or _replaced(error):
         return Evicted(ok=True, why="already gone")
     if error.code == 429:
@@ -288,14 +298,14 @@ def _refused(error: KubeRefused) -> Evicted:
             if cause.reason == "DisruptionBudget":
                 named = _BUDGET.search(cause.message)
                 return Evicted(ok=False, why=cause.message, budget=named[1] if named else "")
-        return Evicted(ok=False, why=said, busy=True)
-    if error.code == 500 and said.startswith(OVERLAPPING):
-        return Evicted(ok=False, why=said, retry=False, overlapping=True)
-    ending = any(cause.reason == "NamespaceTerminating" for cause in causes)
-    passes = ending or error.code in (408, 409) or error.code >= 500
-    return Evicted(ok=False, why=said, retry=passes)
+        return Evicted(ok=False, why=message, busy=True)
+    if error.code == 500 and message.startswith(OVERLAPPING):
+        return Evicted(ok=False, why=message, retry=False, overlapping=True)
+    is_terminating = any(cause.reason == "NamespaceTerminating" for cause in causes)
+    retryable = is_terminating or error.code in (408, 409) or error.code >= 500
+    return Evicted(ok=False, why=message, retry=retryable)
 
 
 def _pending(pod: MovingPod) -> str:
-    told = (c.message for c in pod.status.conditions or () if c.type == "PodScheduled")
-    return f"{pod.metadata.name} has no node: {next(told, '') or 'not scheduled yet'}"
+    messages = (c.message for c in pod.status.conditions or () if c.type == "PodScheduled")
+    return f"{pod.metadata.name} is Pending: {next(messages, '') or 'not scheduled yet'}"

@@ -1,7 +1,8 @@
-"""What kube-proxy has in use where it is a DaemonSet with its configuration in a ConfigMap, as
-kubeadm makes it (cmd/kubeadm/app/phases/addons/proxy/manifests.go).
+"""Reads the flags and configuration of kube-proxy DaemonSets.
 
-Only kube-system counts: elsewhere any tenant could hold up an upgrade with a program of that name.
+kubeadm deploys kube-proxy as a DaemonSet with its configuration in a ConfigMap
+(cmd/kubeadm/app/phases/addons/proxy/manifests.go). Only kube-system is searched, because otherwise
+any tenant could block an upgrade with a binary named kube-proxy.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from pawl.workloads.objects import ConfigMapPart
 
 PROXY, NAMESPACE = "kube-proxy", "kube-system"
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]{0,252}")
-"""Of a ConfigMap. A volume may name anything, and the name becomes part of a path."""
+"""A valid ConfigMap name. Volumes can reference any string, which becomes part of an API path."""
 
 
 class _Spec(msgspec.Struct):
@@ -40,7 +41,7 @@ class _DaemonSet(msgspec.Struct):
 
 
 async def proxies(client: KubeClient) -> tuple[HostUse, ...] | None:
-    """Return what each DaemonSet that runs kube-proxy has in use; None if the API does not tell."""
+    """Return the flags and configuration of each kube-proxy DaemonSet, or None on an API error."""
     try:
         pods = {
             each.metadata.name: plain(each.spec.template, 0)

@@ -1,4 +1,4 @@
-"""What the Kubernetes API knows: nodes, pods, budgets, workloads, webhooks, lease holders."""
+"""Reads nodes, pods, PDBs, workloads, webhooks and Lease holders from the Kubernetes API."""
 
 from __future__ import annotations
 
@@ -46,8 +46,11 @@ SETS = ("Deployment", "StatefulSet", "DaemonSet")
 
 
 class PodFact(msgspec.Struct, frozen=True, gc=False):
-    """The little of a pod that an observation keeps. `owner` is (kind, name) of its controller,
-    a Deployment in place of its ReplicaSet. Texts that repeat are shared."""
+    """The few fields of a pod that the cluster state needs. Repeated strings are interned.
+
+    `owner` is the (kind, name) of the pod's controller, with a ReplicaSet replaced by its
+    Deployment.
+    """
 
     namespace: str
     name: str
@@ -58,7 +61,7 @@ class PodFact(msgspec.Struct, frozen=True, gc=False):
 
 
 class KubeFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What was read; `leases` maps a component to its leader's identity."""
+    """Cluster state read from the Kubernetes API. `leases` maps a component to its leader."""
 
     nodes: tuple[Node, ...] = ()
     budgets: tuple[DisruptionBudget, ...] = ()
@@ -74,16 +77,16 @@ class Part(Protocol):
 
 
 def parts(unread: list[Unread]) -> Part:
-    """Return a function that reads one source, and notes it in `unread` if that fails."""
+    """Return a function that reads one data source and records any failure in `unread`."""
 
-    async def part(source: str, work: Awaitable[T], empty: T) -> T:
+    async def read_source(source: str, work: Awaitable[T], empty: T) -> T:
         try:
             return await work
         except PawlError as error:
             unread.append(Unread(source=source, why=str(error)))
             return empty
 
-    return part
+    return read_source
 
 
 def _holders(leases: Iterable[LeaseObject]) -> dict[str, str]:
@@ -91,42 +94,46 @@ def _holders(leases: Iterable[LeaseObject]) -> dict[str, str]:
 
 
 class KubeReader:
-    """Reads through the common endpoint. Each source fails for itself."""
+    """Reads cluster state from the Kubernetes API. A failed request does not affect the others."""
 
     def __init__(self, client: KubeClient, add_ons: Sequence[str] = ()) -> None:
-        """`add_ons`: the workloads that are told as such too."""
+        """Initialize with the workloads that are also reported as add-ons."""
         self._client, self._add_ons = client, add_ons
 
     async def read(self, hosts: Sequence[HostConfig]) -> KubeFacts:
-        """Read everything anew; what others gather from now on is of this moment. While a run moves
-        pods, its watches tell of them and of what belongs to them; nodes and Leases are asked for.
+        """Clear the list cache and read all cluster state that the Kubernetes API provides.
+
+        While a run moves pods, pods and related objects come from the watch cache. Nodes and Leases
+        are always requested from the API.
         """
         self._client.gathered.forget()
         unread: list[Unread] = []
-        part = parts(unread)
+        read_source = parts(unread)
         every = self._client.every
-        kept = partial(every, followed=True)
+        list_cached = partial(every, followed=True)
         none: list[WorkloadObject] = []
         sets: list[list[WorkloadObject]]
         configured: list[list[HooksPart]]
         hooks: list[HooksPart] = []
         nodes, pods, budgets, leaders = await asyncio.gather(
-            part("nodes", every(PATHS["Node"], NodePart), []),
-            part("pods", self._pods(), []),
-            part("disruption budgets", kept(PATHS["PodDisruptionBudget"], BudgetPart), []),
-            part("leases in kube-system", every(LEASES, LeaseObject), []),
+            read_source("nodes", every(PATHS["Node"], NodePart), []),
+            read_source("pods", self._pods(), []),
+            read_source(
+                "disruption budgets", list_cached(PATHS["PodDisruptionBudget"], BudgetPart), []
+            ),
+            read_source("leases in kube-system", every(LEASES, LeaseObject), []),
         )
         sets = await asyncio.gather(
-            *(part(kind, kept(PATHS[kind], WorkloadObject), none) for kind in SETS)
+            *(read_source(kind, list_cached(PATHS[kind], WorkloadObject), none) for kind in SETS)
         )
         configured = await asyncio.gather(
-            *(part(kind, kept(PATHS[kind], HooksPart), hooks) for kind in HOOKS)
+            *(read_source(kind, list_cached(PATHS[kind], HooksPart), hooks) for kind in HOOKS)
         )
-        held = Counter(p.node for p in pods if not p.finished)
+        pod_counts = Counter(p.node for p in pods if not p.finished)
         by_kind = dict(zip(SETS, sets, strict=True))
-        closing = [c for cs in configured for c in cs]
+        webhook_configs = [c for cs in configured for c in cs]
         return KubeFacts(
-            nodes=_nodes(nodes, held, hosts),
+            nodes=_nodes(nodes, pod_counts, hosts),
             budgets=_budgets(budgets, pods, by_kind),
             workloads=_workloads(by_kind, pods),
             add_ons=tuple(
@@ -135,41 +142,45 @@ class KubeReader:
                 for o in objects
                 if f"{o.metadata.namespace}/{kind}/{o.metadata.name}" in self._add_ons
             ),
-            webhooks=await part("webhook backends", read_webhooks(self._client, closing, pods), ()),
+            webhooks=await read_source(
+                "webhook backends", read_webhooks(self._client, webhook_configs, pods), ()
+            ),
             leases=_holders(leaders),
             unread=tuple(unread),
         )
 
     async def refresh(self, hosts: Sequence[HostConfig], before: ClusterState) -> KubeFacts:
-        """Nodes and Leases alone: their number is that of the machines, not that of the pods. How
-        many pods a node holds is told as it was before."""
+        """Read only nodes and Leases, whose number does not grow with the number of pods.
+
+        The pod count of each node is copied from `before`.
+        """
         unread: list[Unread] = []
-        part = parts(unread)
+        read_source = parts(unread)
         every = self._client.every
         nodes, leaders = await asyncio.gather(
-            part("nodes", every(PATHS["Node"], NodePart), []),
-            part("leases in kube-system", every(LEASES, LeaseObject), []),
+            read_source("nodes", every(PATHS["Node"], NodePart), []),
+            read_source("leases in kube-system", every(LEASES, LeaseObject), []),
         )
-        held = {n.name: n.pods for n in before.nodes}
+        pod_counts = {n.name: n.pods for n in before.nodes}
         return KubeFacts(
-            nodes=_nodes(nodes, held, hosts), leases=_holders(leaders), unread=tuple(unread)
+            nodes=_nodes(nodes, pod_counts, hosts), leases=_holders(leaders), unread=tuple(unread)
         )
 
     async def _pods(self) -> list[PodFact]:
-        """Page by page into what is kept, so that no more than one page of objects lives."""
+        """Read all pods page by page, so that only one page of objects is in memory at a time."""
         found: list[PodFact] = []
         labels: dict[tuple[tuple[str, str], ...], dict[str, str]] = {}
         async for page in self._client.pages(PATHS["Pod"], PlacedPod, followed=True):
             for pod in page:
                 meta = pod.metadata
-                own = meta.labels or {}
-                key = tuple(own.items())
+                pod_labels = meta.labels or {}
+                key = tuple(pod_labels.items())
                 found.append(
                     PodFact(
                         sys.intern(meta.namespace),
                         meta.name,
                         sys.intern(pod.spec.node_name),
-                        labels.setdefault(key, own),
+                        labels.setdefault(key, pod_labels),
                         _owner(pod),
                         pod.status.finished,
                     )
@@ -186,27 +197,29 @@ def _owner(pod: PlacedPod) -> tuple[str, str]:
 
 
 def hosts_of(nodes: Sequence[NodePart], hosts: Sequence[HostConfig]) -> dict[str, str]:
-    """Return node -> its host: by the node's name, else by its address.
+    """Return the host name of each node, matched by node name or else by address.
 
-    A kubelet may report any address, and pawl restarts or removes a node's host. So an address
-    counts only where no other node claims that host, and the host has no role but worker, or is a
-    control plane and the node has the label of one.
+    A kubelet can report any address, and pawl restarts or deletes a node's host. An address
+    therefore matches only if no other node claims that host, and either the host has only the
+    worker role, or the host and the node both belong to the control plane.
     """
     by_name = {h.node_name: h.name for h in hosts}
     by_address = {h.address: h for h in hosts}
 
     def claimed(node: NodePart) -> str:
-        there = (by_address.get(a.address) for a in node.status.addresses or ())
+        candidates = (by_address.get(a.address) for a in node.status.addresses or ())
         found = (
             h.name
-            for h in there
+            for h in candidates
             if h and (h.roles == ("worker",) or (node.control_plane and "control-plane" in h.roles))
         )
         return by_name.get(node.metadata.name) or next(found, "")
 
     claims = {n.metadata.name: claimed(n) for n in nodes}
-    times = Counter(claims.values())
-    return {n: host if n in by_name or times[host] == 1 else "" for n, host in claims.items()}
+    claim_counts = Counter(claims.values())
+    return {
+        n: host if n in by_name or claim_counts[host] == 1 else "" for n, host in claims.items()
+    }
 
 
 def _nodes(
@@ -308,10 +321,10 @@ def _text(amount: int | str | None) -> str:
 def _workloads(
     found: dict[str, list[WorkloadObject]], pods: Iterable[PodFact]
 ) -> tuple[Workload, ...]:
-    on: dict[tuple[str, str, str], set[str]] = defaultdict(set)
+    nodes_by_workload: dict[tuple[str, str, str], set[str]] = defaultdict(set)
     for pod in pods:
         if pod.node and not pod.finished:
-            on[(*pod.owner, pod.namespace)].add(pod.node)
+            nodes_by_workload[(*pod.owner, pod.namespace)].add(pod.node)
     result: list[Workload] = []
     for kind, objects in found.items():
         for o in objects:
@@ -324,7 +337,9 @@ def _workloads(
                     name=o.metadata.name,
                     desired=o.status.desired_scheduled if daemon else replicas,
                     ready=o.status.number_ready if daemon else o.status.ready_replicas,
-                    nodes=tuple(sorted(on[kind, o.metadata.name, o.metadata.namespace])),
+                    nodes=tuple(
+                        sorted(nodes_by_workload[kind, o.metadata.name, o.metadata.namespace])
+                    ),
                 )
             )
     return tuple(sorted(result, key=lambda w: (w.namespace, w.kind, w.name)))

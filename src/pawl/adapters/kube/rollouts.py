@@ -1,4 +1,4 @@
-"""What a Deployment, DaemonSet or StatefulSet tells of its images and of its rolling update."""
+"""Reads the images and rollout status of a Deployment, DaemonSet or StatefulSet."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ from pawl.model.facts.cluster import AddOn, Images
 from pawl.model.plural import counted
 
 KEPT_BY_OTHERS = "addonmanager.kubernetes.io/mode"
-"""Label on what another tool writes again: so kubespray marks the CoreDNS that it brings."""
+"""The label of objects that another tool manages. kubespray sets it on its CoreDNS."""
 
 
 def rolling(kind: str, read: WorkloadObject) -> str:
-    """Return why its rolling update is not complete; "" when it is."""
-    status, wanted = read.status, read.spec.wanted
+    """Return why a workload's rollout is incomplete, or "" if it is complete."""
+    status, desired = read.status, read.spec.wanted
     available = min(status.updated_replicas, status.available_replicas)
     if kind == "DaemonSet":
-        wanted = status.desired_scheduled
+        desired = status.desired_scheduled
         available = min(status.updated_scheduled, status.number_ready)
     name = f"{read.metadata.namespace}/{kind}/{read.metadata.name}"
     if status.observed_generation < read.metadata.generation:
-        return f"{name}: its controller has not seen the change yet"
-    if available < wanted:
-        return f"{name}: {available} of {wanted} new pods are available"
+        return f"{name}: its controller has not observed the change yet"
+    if available < desired:
+        return f"{name}: {available} of {desired} new pods are available"
     if status.replicas > status.updated_replicas:
-        gone = status.replicas - status.updated_replicas
-        return f"{name}: {counted(gone, 'old pod', 'are')} still there"
+        old_pods = status.replicas - status.updated_replicas
+        return f"{name}: {counted(old_pods, 'old pod', 'are')} still there"
     return ""
 
 
@@ -33,7 +33,7 @@ def images_of(spec: WorkloadSpec) -> Images:
 
 
 def as_add_on(kind: str, read: WorkloadObject) -> AddOn:
-    """Return the facts of a workload that is an add-on."""
+    """Convert a workload object to an `AddOn`."""
     return AddOn(
         workload=f"{read.metadata.namespace}/{kind}/{read.metadata.name}",
         images=images_of(read.spec),

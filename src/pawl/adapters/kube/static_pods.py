@@ -1,4 +1,4 @@
-"""What control planes of kubeadm run, told by the API alone: the mirrors of their static pods."""
+"""Reads the control plane components of a kubeadm cluster from their mirror pods in the API."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pawl.workloads.pod_objects import ReadyPart
 
 PODS = "/api/v1/namespaces/kube-system/pods"
 LABEL = "tier=control-plane"
-"""kubeadm's manifests have it, and `component` with the program's name
+"""The label of kubeadm's static pods, whose `component` label holds the component name
 (cmd/kubeadm/app/util/staticpod)."""
 
 
@@ -32,8 +32,10 @@ class _Mirror(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def with_static_pods(client: KubeClient, state: ClusterState) -> ClusterState:
-    """Return `state` with the etcd members, API servers and controllers that kubelets announce;
-    as it was where they announce none. Raises `Unreachable` or `KubeRefused`."""
+    """Return `state` with the etcd members, API servers and controllers found as mirror pods.
+
+    The state is unchanged if no API server has a mirror pod. Raises `Unreachable` or `KubeRefused`.
+    """
     members: list[EtcdMember] = []
     servers: list[ApiServer] = []
     controllers: list[Controller] = []

@@ -1,4 +1,4 @@
-"""What the API tells of a cluster that no pawl.yaml describes yet: nodes, API servers, kubeadm."""
+"""Discovers the nodes, API servers and control plane endpoint of a cluster without a pawl.yaml."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from pawl.workloads.objects import NodePart
 
 
 async def survey(client: KubeClient) -> ApiSeen:
-    """Return what the API tells. Raises `Unreachable` or `KubeRefused`."""
+    """Return the cluster's nodes, API servers and control plane endpoint.
+
+    Raises `Unreachable` or `KubeRefused`.
+    """
     nodes = await client.every("/api/v1/nodes", NodePart)
     servers = await announced(client)
     return ApiSeen(
@@ -24,17 +27,17 @@ async def survey(client: KubeClient) -> ApiSeen:
 
 
 def common_endpoint(kubeadm: str) -> str:
-    """Return controlPlaneEndpoint of a ClusterConfiguration, "" where it has none."""
+    """Return the controlPlaneEndpoint of a kubeadm ClusterConfiguration, or "" if it is not set."""
     try:
         document = yaml.safe_load(kubeadm)
-    except (yaml.YAMLError, ValueError, RecursionError):  # no day there is, or too deep
+    except (yaml.YAMLError, ValueError, RecursionError):  # invalid date, or nested too deeply
         return ""
     return str(document.get("controlPlaneEndpoint") or "") if isinstance(document, dict) else ""
 
 
 def _node(node: NodePart) -> NodeSeen:
-    told = reversed(node.status.addresses or ())  # by its kubelet; the API takes any text
-    by_type = {a.type: a.address for a in told if is_host(a.address)}
+    addresses = reversed(node.status.addresses or ())  # set by the kubelet and not validated
+    by_type = {a.type: a.address for a in addresses if is_host(a.address)}
     labels, annotations = node.metadata.labels or {}, node.metadata.annotations or {}
     return NodeSeen(
         name=node.metadata.name,

@@ -1,8 +1,8 @@
-"""The `TemporaryChanges` port over the API: each change and its mark in one patch.
+"""Implements the `TemporaryChanges` port with the Kubernetes API.
 
-A patch carries the version of the object that was read, so that nothing which somebody else sets in
-between is taken for what stood there before. All marks are labels: the annotations of a Deployment
-are copied to its ReplicaSets, where nobody would take them away again.
+Each change and the labels that record it are applied in one patch. The patch has a resource version
+precondition, so a concurrent update is never recorded as the original value. Changes are recorded
+in labels, because a Deployment's annotations are copied to its ReplicaSets and would remain there.
 """
 
 from __future__ import annotations
@@ -33,10 +33,13 @@ CONFLICTS = 5
 DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 LEAST = str(-(2**31))
 RESTARTED = "kubectl.kubernetes.io/restartedAt"
-"""Where `kubectl rollout restart` notes it, so that tools which know that know this too."""
+"""The annotation that `kubectl rollout restart` sets, so other tools recognize pawl's restarts."""
 POLICIES = ("IfHealthyBudget", "AlwaysAllow")
-"""All that the API takes as `unhealthyPodEvictionPolicy`. A mark that says anything else was
-written over, and the budget gets the default, which is the stricter."""
+"""The valid values of `unhealthyPodEvictionPolicy`.
+
+If the saved value is anything else, its label was overwritten, and the PDB is restored to the
+default policy, which is the stricter one.
+"""
 
 _SCALED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
 _CHANGED: dict[str, Any] = {
@@ -44,40 +47,40 @@ _CHANGED: dict[str, Any] = {
     "PodDisruptionBudget": BudgetPart,
     "Pod": MovingPod,
 }
-"""Kinds of which objects are changed for a time, and what is read of them."""
+"""The kinds that pawl changes temporarily, and the struct that each kind is decoded into."""
 
 
 class ApiTemporaryChanges:
-    """`TemporaryChanges` over the API."""
+    """Applies, lists and reverts temporary changes to workloads, PDBs and pods."""
 
     def __init__(self, client: KubeClient, clock: Clock) -> None:
         self._client, self._clock = client, clock
 
     async def scale(self, namespace: str, workload: str, owner: str) -> None:
-        def more(read: WorkloadObject) -> tuple[str, dict[str, Any]]:
-            now = read.spec.wanted
-            return str(now), {"replicas": now + 1}
+        def add_replica(current: WorkloadObject) -> tuple[str, dict[str, Any]]:
+            replicas = current.spec.wanted
+            return str(replicas), {"replicas": replicas + 1}
 
-        await self._lend("scale", namespace, workload, owner, more)
+        await self._lend("scale", namespace, workload, owner, add_replica)
 
     async def allow_unhealthy(self, namespace: str, budget: str, owner: str) -> None:
-        def allow(read: BudgetPart) -> tuple[str, dict[str, Any]]:
-            return read.spec.unhealthy, {"unhealthyPodEvictionPolicy": "AlwaysAllow"}
+        def allow(current: BudgetPart) -> tuple[str, dict[str, Any]]:
+            return current.spec.unhealthy, {"unhealthyPodEvictionPolicy": "AlwaysAllow"}
 
         await self._lend("always-allow", namespace, f"PodDisruptionBudget/{budget}", owner, allow)
 
     async def restart(self, namespace: str, workload: str, owner: str) -> None:
         at = datetime.fromtimestamp(self._clock.now(), UTC).isoformat(timespec="seconds")
 
-        def begin(read: WorkloadObject) -> tuple[str, dict[str, Any]]:
+        def begin(_: WorkloadObject) -> tuple[str, dict[str, Any]]:
             return "", {"template": {"metadata": {"annotations": {RESTARTED: at}}}}
 
         await self._lend("restart", namespace, workload, owner, begin)
 
     async def rolled_out(self, namespace: str, workload: str) -> str:
         path, _ = _place(namespace, workload)
-        read = await self._client.find(path, WorkloadObject)
-        return rolling(workload.partition("/")[0], read) if read else ""
+        current = await self._client.find(path, WorkloadObject)
+        return rolling(workload.partition("/")[0], current) if current else ""
 
     async def choose(self, pod: Pod, owner: str) -> None:
         body = {
@@ -94,17 +97,17 @@ class ApiTemporaryChanges:
 
     async def active(self) -> tuple[TemporaryChange, ...]:
         found = []
-        marked = {"labelSelector": TEMPORARY_CHANGE}
+        selector = {"labelSelector": TEMPORARY_CHANGE}
         for kind, item in _CHANGED.items():
-            for o in await self._client.every(PATHS[kind], item, marked):
-                marks = o.metadata.labels or {}
+            for o in await self._client.every(PATHS[kind], item, selector):
+                labels = o.metadata.labels or {}
                 found.append(
                     TemporaryChange(
-                        what=marks[TEMPORARY_CHANGE],
+                        what=labels[TEMPORARY_CHANGE],
                         namespace=o.metadata.namespace,
                         object=f"{kind}/{o.metadata.name}",
-                        previous=marks.get(TEMPORARY_CHANGE_WAS, ""),
-                        owner=f"{OWNER_PREFIX}{marks.get(TEMPORARY_CHANGE_BY, '')}",
+                        previous=labels.get(TEMPORARY_CHANGE_WAS, ""),
+                        owner=f"{OWNER_PREFIX}{labels.get(TEMPORARY_CHANGE_BY, '')}",
                     )
                 )
         return tuple(sorted(found))
@@ -112,45 +115,45 @@ class ApiTemporaryChanges:
     async def revert(self, lent: TemporaryChange) -> None:
         path, kind = _place(lent.namespace, lent.object)
         for _ in range(CONFLICTS):
-            read = await self._client.find(path, kind)
-            if read is None or TEMPORARY_CHANGE not in (read.metadata.labels or {}):
+            current = await self._client.find(path, kind)
+            if current is None or TEMPORARY_CHANGE not in (current.metadata.labels or {}):
                 return
             metadata: dict[str, Any] = {
-                "resourceVersion": read.metadata.resource_version,
+                "resourceVersion": current.metadata.resource_version,
                 "labels": dict.fromkeys(
                     (TEMPORARY_CHANGE, TEMPORARY_CHANGE_BY, TEMPORARY_CHANGE_WAS)
                 ),
             }
             if lent.what == "victim":
                 metadata["annotations"] = {DELETION_COST: None}
-            body = {"metadata": metadata, **_before(lent, read)}
+            body = {"metadata": metadata, **_before(lent, current)}
             if await self._patch(path, body):
                 return
-        raise Temporary(f"{lent.name} changes too fast to be given back", delay=2.0)
+        raise Temporary(f"cannot revert {lent.name}: repeated update conflicts", delay=2.0)
 
     async def _lend(self, what: Kind, namespace: str, name: str, owner: str, change: Any) -> None:
         path, kind = _place(namespace, name)
         run = owner.removeprefix(OWNER_PREFIX)
         for _ in range(CONFLICTS):
-            read = await self._client.get(path, kind)
-            marks = read.metadata.labels or {}
-            if (marks.get(TEMPORARY_CHANGE), marks.get(TEMPORARY_CHANGE_BY)) == (what, run):
-                return  # the answer to the first try was lost
-            was, spec = change(read)
+            current = await self._client.get(path, kind)
+            labels = current.metadata.labels or {}
+            if (labels.get(TEMPORARY_CHANGE), labels.get(TEMPORARY_CHANGE_BY)) == (what, run):
+                return  # an earlier attempt succeeded, but its response was lost
+            previous, spec = change(current)
             body = {
                 "metadata": {
-                    "resourceVersion": read.metadata.resource_version,
+                    "resourceVersion": current.metadata.resource_version,
                     "labels": {
                         TEMPORARY_CHANGE: what,
                         TEMPORARY_CHANGE_BY: run,
-                        TEMPORARY_CHANGE_WAS: was,
+                        TEMPORARY_CHANGE_WAS: previous,
                     },
                 },
                 "spec": spec,
             }
             if await self._patch(path, body):
                 return
-        raise Temporary(f"{namespace}/{name} changes too fast", delay=2.0)
+        raise Temporary(f"cannot patch {namespace}/{name}: repeated update conflicts", delay=2.0)
 
     async def _patch(self, path: str, body: dict[str, Any]) -> bool:
         """Patch the object; return False if it has changed since it was read, or is gone."""
@@ -158,16 +161,16 @@ class ApiTemporaryChanges:
 
 
 def _place(namespace: str, name: str) -> tuple[str, Any]:
-    kind, _, own = name.partition("/")
-    return object_path(namespace, kind, own), _CHANGED[kind]
+    kind, _, object_name = name.partition("/")
+    return object_path(namespace, kind, object_name), _CHANGED[kind]
 
 
 def _before(lent: TemporaryChange, read: Any) -> dict[str, Any]:
-    """Return the patch that restores the old value; {} if somebody else has changed it since."""
+    """Return the patch that restores the original value, or {} if someone else has changed it."""
     match lent.what:
         case "scale" if lent.previous.isdigit() and read.spec.replicas == int(lent.previous) + 1:
             return {"spec": {"replicas": int(lent.previous)}}
         case "always-allow" if read.spec.unhealthy == "AlwaysAllow":
-            was = lent.previous if lent.previous in POLICIES else None
-            return {"spec": {"unhealthyPodEvictionPolicy": was}}
+            previous = lent.previous if lent.previous in POLICIES else None
+            return {"spec": {"unhealthyPodEvictionPolicy": previous}}
     return {}

@@ -1,13 +1,12 @@
-"""Kubernetes watches: a list, then its changes for as long as anybody listens.
+"""Lists and watches Kubernetes objects until canceled.
 
-    list at version V ──> watch from V ──> events, bookmarks (V moves on) ──> the server ends it
-         ^                   ^                                                      │
-         │ 410 Gone          └────────────── again from V, nothing is missed ───────┘
+Each kind is listed once and then watched from the list's resource version, which advances with
+events and bookmarks. When the server closes a watch, it resumes from the last version, so no event
+is missed. After a 410 Gone response, the kind is listed again.
 
-Everything that tells how pods may move is watched, and kept in `client.followed` for who reads it
-whole; changes of pods, nodes, budgets and volume attachments are told as they come. A connection
-that says nothing for `SILENCE` is taken for lost: with bookmarks a living one speaks about once a
-minute.
+All kinds that affect workload moves are watched and cached in `client.followed`. Changes to pods,
+nodes, PDBs and volume attachments are also passed to a callback. A connection is considered dead
+after `SILENCE` seconds without data; a healthy watch receives a bookmark about once a minute.
 """
 
 from __future__ import annotations
@@ -44,18 +43,21 @@ from pawl.workloads.pod_objects import MovingPod
 
 SILENCE = 100.0
 SERVED = 300
-"""Seconds after which the server is asked to end a watch, so that load spreads over servers."""
+"""The server-side timeout of a watch. Reconnecting spreads the load across API servers."""
 FIRST_WAIT, LAST_WAIT = 0.2, 10.0
-"""Seconds between tries while watches fail: each up to three times the one before. After one that
-lasted longer than that it is the first again."""
+"""Minimum and maximum backoff, in seconds, between retries of a failed watch.
+
+Each delay is up to three times the previous one. The backoff resets after a watch that lasted
+longer than the maximum.
+"""
 SHORTEST = 1.0
-"""Seconds after which a watch may end in order without having told anything, as in client-go."""
+"""A watch that closes sooner than this without any event counts as failed, as in client-go."""
 
 LISTS_AT_ONCE = 6
-"""Lists read at the same time; an API server in mid-upgrade is not flooded."""
+"""Limits concurrent list requests, to avoid overloading an API server during an upgrade."""
 NOT_FOUND = 404
 NOT_SERVED = 60.0
-"""Seconds until a kind that the cluster does not serve is asked for again."""
+"""The retry interval for a kind that the cluster does not serve."""
 
 TOLD: dict[str, tuple[What, Any]] = {
     PATHS["Node"]: ("nodes", NodePart),
@@ -63,7 +65,7 @@ TOLD: dict[str, tuple[What, Any]] = {
     PATHS["VolumeAttachment"]: ("volumes", Attachment),
     PATHS["Pod"]: ("pods", MovingPod),
 }
-"""Path -> what is told of it, and the parts that are read for that."""
+"""For each API path whose changes go to the callback: the change category and object struct."""
 WATCHED = tuple(dict.fromkeys((*TOLD, *(PATHS[kind] for kind in PARTS))))
 Tell = Callable[[Change], None]
 
@@ -74,20 +76,20 @@ class _Event(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def watch(client: KubeClient, tell: Tell, longest_wait: float = LAST_WAIT) -> None:
-    """Watch all kinds side by side, until cancelled."""
+    """Watch all kinds concurrently and report changes to the callback, until canceled."""
     for path in WATCHED:
         client.followed.expect(path)
-    turns = anyio.Semaphore(LISTS_AT_ONCE)
+    list_limit = anyio.Semaphore(LISTS_AT_ONCE)
     try:
         async with anyio.create_task_group() as group:
             for path in WATCHED:
-                group.start_soon(_Watch(client, tell, path, turns).run, longest_wait)
+                group.start_soon(_Watch(client, tell, path, list_limit).run, longest_wait)
     finally:
         client.followed.forget()
 
 
 class _Watch:
-    """One kind's list and watch."""
+    """Lists and watches one kind of Kubernetes object, and reconnects after failures."""
 
     def __init__(self, client: KubeClient, tell: Tell, path: str, turns: anyio.Semaphore) -> None:
         self._client, self._path, self._turns = client, path, turns
@@ -107,7 +109,7 @@ class _Watch:
                 opened = anyio.current_time()
                 await self._follow()
                 wait = FIRST_WAIT
-                continue  # the server has ended it in order
+                continue  # the server closed the watch normally
             except KubeRefused as refused:
                 if refused.code == NOT_FOUND and self._told is None:
                     self._kept.lose(self._path, refused)
@@ -116,8 +118,8 @@ class _Watch:
                 if refused.code == GONE:
                     self._version = ""
                 self._lost(refused)
-            except Unreachable as lost:
-                self._lost(lost)
+            except Unreachable as error:
+                self._lost(error)
             if anyio.current_time() - opened > LAST_WAIT:
                 wait = FIRST_WAIT
             await anyio.sleep(wait)
@@ -146,7 +148,7 @@ class _Watch:
             self._tell(Listed(what=self._told[0], items=items))
 
     async def _follow(self) -> None:
-        asked = {
+        params = {
             "watch": "1",
             "resourceVersion": self._version,
             "allowWatchBookmarks": "true",
@@ -154,32 +156,32 @@ class _Watch:
         }
         addresses = self._client.addresses
         base = addresses[self._turn % len(addresses)]
-        begun, heard = anyio.current_time(), False
-        async with aclosing(self._client.lines(self._path, base, asked, SILENCE)) as lines:
+        started, received_event = anyio.current_time(), False
+        async with aclosing(self._client.lines(self._path, base, params, SILENCE)) as lines:
             async for line in lines:
-                heard = True
+                received_event = True
                 try:
                     self._event(msgspec.json.decode(line, type=_Event))
                 except UNREADABLE as error:
-                    raise Unreachable(f"{self._path} sent what is no event: {error}") from error
-        if not heard and anyio.current_time() - begun < SHORTEST:
-            raise Unreachable(f"{base} ends each watch of {self._path} at once")
+                    raise Unreachable(f"invalid watch event from {self._path}: {error}") from error
+        if not received_event and anyio.current_time() - started < SHORTEST:
+            raise Unreachable(f"{base} closes every watch of {self._path} immediately")
 
     def _event(self, event: _Event) -> None:
         if event.type == "ERROR":
             failure = msgspec.json.decode(event.object, type=Failure)
-            said = f"the API ended the watch of {self._path}: {failure.message}"
-            raise KubeRefused(said, failure.code, failure)
+            message = f"the API ended the watch of {self._path}: {failure.message}"
+            raise KubeRefused(message, failure.code, failure)
         version = msgspec.json.decode(event.object, type=Named).metadata.resource_version
-        gone, item = event.type == "DELETED", bytes(event.object)
+        is_deleted, item = event.type == "DELETED", bytes(event.object)
         was_lost = self._kept.serve(self._path)
         if event.type == "BOOKMARK":
-            if was_lost:  # nothing has happened meanwhile
+            if was_lost:  # nothing changed while the watch was disconnected
                 self._tell_all()
         else:
-            (self._kept.drop if gone else self._kept.put)(self._path, item)
+            (self._kept.drop if is_deleted else self._kept.put)(self._path, item)
             if self._told is not None:
-                change = Gone if gone else Put
+                change = Gone if is_deleted else Put
                 self._tell(change(what=self._told[0], item=self._item(item)))
         self._version = version
 

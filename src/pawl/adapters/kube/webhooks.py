@@ -49,7 +49,7 @@ async def read_webhooks(
     client: KubeClient, configurations: Iterable[HooksPart], pods: Sequence[PodFact]
 ) -> tuple[Webhook, ...]:
     """Return the webhooks that fail closed and whose backend runs in this cluster."""
-    wanted = [
+    selected = [
         (hook, entry, service)
         for configuration in configurations
         for hook, entry in zip(
@@ -57,17 +57,17 @@ async def read_webhooks(
         )
         if hook.fails_closed and (service := entry.client_config.service)
     ]
-    services = list({service for _, _, service in wanted})
+    services = list({service for _, _, service in selected})
     found = await asyncio.gather(*(_read_backend(client, s) for s in services))
     backends = dict(zip(services, found, strict=True))
     namespaces: dict[str, Labels] = {}
-    if any(not hook.namespaces.empty for hook, _, _ in wanted):
+    if any(not hook.namespaces.empty for hook, _, _ in selected):
         listed = await client.every(PATHS["Namespace"], NamespacePart, followed=True)
         namespaces = {n.metadata.name: n.metadata.labels or {} for n in listed}
     running = [p for p in pods if not p.finished]
     return tuple(
         _webhook(hook, entry, backends[service], namespaces, running)
-        for hook, entry, service in sorted(wanted, key=lambda w: w[0].name)
+        for hook, entry, service in sorted(selected, key=lambda w: w[0].name)
         if backends[service].spec.type != "ExternalName"
     )
 
@@ -80,7 +80,7 @@ def _webhook(
     pods: Sequence[PodFact],
 ) -> Webhook:
     namespace, selector = hook.service.partition("/")[0], backend.spec.selector
-    own = [
+    backend_pods = [
         p
         for p in (pods if selector else ())
         if p.namespace == namespace and (selector or {}).items() <= p.labels.items()
@@ -92,8 +92,8 @@ def _webhook(
     )
     # A namespaceSelector does not apply to nodes, which are cluster-scoped.
     unrestricted = hook.objects.empty and (hook.namespaces.empty or "nodes" in holds)
-    evicted = not any(p.owner[0] in ("DaemonSet", "Node") for p in own)
-    labels = [p.labels for p in own] or [{}]
+    evicted = not any(p.owner[0] in ("DaemonSet", "Node") for p in backend_pods)
+    labels = [p.labels for p in backend_pods] or [{}]
     return Webhook(
         name=hook.name,
         service=hook.service,

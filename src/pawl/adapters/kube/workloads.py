@@ -1,8 +1,7 @@
-"""All facts of the workloads, read page by page through the common endpoint, or from the watches
-of a run that moves pods.
+"""Reads all workload objects from the Kubernetes API, or from the watch cache during a run.
 
-Each kind fails for itself and is then named as not read. Kinds of Argo and Flux that the cluster
-does not serve are simply not there.
+A kind that cannot be read is reported as unavailable and does not affect the other kinds. Argo and
+Flux kinds are skipped if the cluster does not serve them.
 """
 
 from __future__ import annotations
@@ -21,13 +20,13 @@ from pawl.workloads.gather import PARTS, Gatherer
 from pawl.workloads.kinds import OPTIONAL, PATHS
 
 LARGE = ("ReplicaSet", "Pod", "ConfigMap")
-"""Kinds that are never held whole: their pages become facts one by one."""
+"""Kinds that are processed page by page, so that their full list is never in memory."""
 TOGETHER = 6
-"""Lists read at the same time; an API server in mid-upgrade is not flooded."""
+"""Limits concurrent list requests, to avoid overloading an API server during an upgrade."""
 
 
 class ApiWorkloads:
-    """`WorkloadReader` over the API."""
+    """Implements `WorkloadReader` with the Kubernetes API."""
 
     def __init__(self, client: KubeClient) -> None:
         self._client = client
@@ -37,13 +36,15 @@ class ApiWorkloads:
 
 
 async def gather_workloads(client: KubeClient) -> Gatherer:
-    """Everything of `PARTS`, in the gatherer's order: small kinds together, large ones page by
-    page."""
+    """Read every kind in `PARTS` into a `Gatherer`, in the order that it expects.
+
+    Small kinds are listed concurrently, and large kinds page by page.
+    """
     gatherer = Gatherer()
     small = [k for k in PARTS if k not in LARGE]
     limit = asyncio.Semaphore(TOGETHER)
 
-    async def one(kind: str) -> list[Any] | PawlError:
+    async def list_kind(kind: str) -> list[Any] | PawlError:
         part = msgspec.Raw if kind in OPTIONAL else PARTS[kind]
         async with limit:
             try:
@@ -51,7 +52,7 @@ async def gather_workloads(client: KubeClient) -> Gatherer:
             except PawlError as error:
                 return error
 
-    read = dict(zip(small, await asyncio.gather(*(one(k) for k in small)), strict=True))
+    lists = dict(zip(small, await asyncio.gather(*(list_kind(k) for k in small)), strict=True))
     for kind in PARTS:
         if kind in LARGE:
             try:
@@ -60,7 +61,7 @@ async def gather_workloads(client: KubeClient) -> Gatherer:
             except PawlError as error:
                 _unread(gatherer, kind, error)
             continue
-        found = read.pop(kind)
+        found = lists.pop(kind)
         if isinstance(found, PawlError):
             _unread(gatherer, kind, found)
         else:
@@ -69,8 +70,10 @@ async def gather_workloads(client: KubeClient) -> Gatherer:
 
 
 def _decoded(gatherer: Gatherer, kind: str, items: Iterable[msgspec.Raw]) -> Iterator[Any]:
-    """Yield custom resources, and note those that cannot be read: where a schema leaves a field
-    open, it holds whatever a tenant likes."""
+    """Yield decoded custom resources, and record those that cannot be decoded.
+
+    A field that the CRD schema does not constrain can contain any value that a tenant sets.
+    """
     for item in items:
         try:
             yield msgspec.json.decode(item, type=PARTS[kind])

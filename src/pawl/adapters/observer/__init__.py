@@ -1,4 +1,4 @@
-"""The live cluster, read from every component at its own address."""
+"""Observes a live cluster by querying each component directly."""
 
 from pawl.adapters.observer.live import LiveObserver
 

@@ -1,4 +1,4 @@
-"""The `Observer` port for a cluster of which a kubeconfig is all that is known: its API alone."""
+"""Implements the `Observer` port with only a kubeconfig, without SSH or etcd access."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ from pawl.ports.observer import EVERYTHING, Part
 
 
 async def state_of(client: KubeClient, cluster: str, clock: Clock) -> ClusterState:
-    """Return what the API alone tells of a cluster, with the server that answers at the common
-    endpoint. Raises `Unreachable` when there is no API at all."""
+    """Return the cluster state that is available from the Kubernetes API.
+
+    The state includes only the API server that responds at the cluster endpoint. Raises
+    `Unreachable` if the API does not respond.
+    """
     at = clock.now()
     server = await _at_the_endpoint(client)
     facts = await KubeReader(client).read(())
@@ -38,8 +41,10 @@ async def _at_the_endpoint(client: KubeClient) -> ApiServer:
 
 
 class ApiObserver:
-    """Reads nodes, workloads and what kubelets tell of static pods. Raises `Unreachable` when there
-    is no API at all."""
+    """Observes nodes, workloads and static pods through the Kubernetes API.
+
+    Raises `Unreachable` if the API does not respond.
+    """
 
     def __init__(self, client: KubeClient, cluster: str, clock: Clock) -> None:
         self._client = client
@@ -47,14 +52,14 @@ class ApiObserver:
         self._clock = clock
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
-        """All of it; nothing is taken from `known`."""
+        """Read the full cluster state. `known` is ignored."""
         state = await state_of(self._client, self._cluster, self._clock)
         return await with_static_pods(self._client, state)
 
     async def refresh(
         self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
     ) -> ClusterState:
-        """Nodes and the control plane; there are no other parts here."""
+        """Refresh the nodes and the control plane. `hosts` and `parts` are ignored."""
         at = self._clock.now()
         server = await _at_the_endpoint(self._client)
         facts = await KubeReader(self._client).refresh((), state)

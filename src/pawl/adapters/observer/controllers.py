@@ -1,9 +1,8 @@
-"""Controller-manager, scheduler and cloud-controller-manager, one of each per host that has it.
+"""Derives the state of kube-controller-manager, kube-scheduler and cloud-controller-manager.
 
-Their version is that of the binary their process was started from, not the one that a start would
-run. Which of them leads is told by the Lease of its name, whose holder identity
-begins with the host's own name (client-go's leader election: "<hostname>_<uuid>"), which is mostly
-that of its node.
+The version is that of the running process, not of the binary that a restart would use. The leader
+is the holder of the component's Lease. The holder identity is "<hostname>_<uuid>" (client-go leader
+election), and the hostname is usually the node name.
 """
 
 from __future__ import annotations
@@ -16,26 +15,28 @@ from pawl.model.facts.lease_identity import is_of, names_of
 
 
 def leaders_in(controllers: Sequence[Controller]) -> dict[str, str]:
-    """Component -> host of its leader, as an earlier reading found them."""
+    """Return the host of each component's leader, from previously observed controllers."""
     return {c.component: c.host for c in controllers if c.leader}
 
 
 def controllers_of(
     hosts: Sequence[Host], leases: Mapping[str, str], nodes: Sequence[Node] = ()
 ) -> tuple[Controller, ...]:
+    """Return the controllers on each control plane host, with their version, health and leader
+    flag."""
     found: list[Controller] = []
     for component in CONTROLLERS:
         leader = leases.get(component, "")
         for host in hosts:
-            it = host.of(component)
-            if "control-plane" not in host.roles or not (it.state or it.chosen):
+            installed = host.of(component)
+            if "control-plane" not in host.roles or not (installed.state or installed.chosen):
                 continue
             found.append(
                 Controller(
                     component=component,
                     host=host.name,
-                    version=it.runs or None,
-                    healthy=it.state == "up",
+                    version=installed.runs or None,
+                    healthy=installed.state == "up",
                     leader=is_of(leader, *names_of(host.name, hosts, nodes)),
                 )
             )

@@ -1,7 +1,7 @@
-"""The `Observer` port: all sources at once, each with its own deadline.
+"""Implements the `Observer` port by reading all data sources concurrently, each with a timeout.
 
-A source that fails is named in `unread` and costs the others nothing. Nothing is remembered
-between observations: what is told was read now.
+A source that fails is recorded in `unread` and does not affect the others. The observer keeps no
+state between observations.
 """
 
 from __future__ import annotations
@@ -39,15 +39,21 @@ from pawl.ports.observer import EVERYTHING, Part
 
 T = TypeVar("T")
 HOST_READS = 6
-"""A host's deadline in multiples of `timeouts.read`. A complete reading takes several commands, and
-an unresponsive host already fails at the first one's timeout."""
+"""The timeout for reading one host, as a multiple of `timeouts.read`.
+
+Reading a host takes several commands. An unresponsive host fails earlier, when the first command
+times out.
+"""
 HOSTS_AT_ONCE = 64
-"""Hosts that are asked together. An SSH handshake takes 5 ms of this machine's CPU, so those of a
-thousand hosts at once would all be later than their deadline."""
+"""The number of hosts that are read concurrently.
+
+An SSH handshake takes 5 ms of the runner's CPU, so a thousand simultaneous handshakes would all
+time out.
+"""
 
 
 class LiveObserver:
-    """`Observer` over the adapters' readers."""
+    """Reads the cluster state from hosts, etcd, the Kubernetes API and the load balancer."""
 
     def __init__(
         self,
@@ -72,20 +78,21 @@ class LiveObserver:
 
     async def observe(self, known: ClusterState | None = None) -> ClusterState:
         taken_at = self._clock.now()
-        notes: list[Unread] = []
-        machines = await self._machines(notes)
+        failures: list[Unread] = []
+        machines = await self._machines(failures)
         inventory = self._inventory.all()
         before = {h.name: h for h in known.hosts} if known is not None else {}
-        planes = len(self._inventory.with_role("control-plane"))
-        # Not again in a run: one that has just been replaced is announced for some seconds yet.
+        control_plane_count = len(self._inventory.with_role("control-plane"))
+        # Skip the check for unlisted API servers during a run: a server that was just replaced is
+        # still advertised for a few seconds.
         first = known is None or not known.complete
-        hosts, etcd, apis, kube, balancer, more = await asyncio.gather(
-            self._read_hosts(inventory, notes, before),
+        hosts, etcd, apis, kube, balancer, unlisted = await asyncio.gather(
+            self._read_hosts(inventory, failures, before),
             self._etcd.read(self._inventory.with_role("etcd")),
-            self._api_servers(notes, load=known is None),
+            self._api_servers(failures, load=known is None),
             self._kube.read(inventory),
-            self._balance(notes),
-            self._part("API servers", strangers(self._client, planes), (), notes)
+            self._balance(failures),
+            self._part("API servers", strangers(self._client, control_plane_count), (), failures)
             if first
             else _as_was(()),
         )
@@ -105,32 +112,32 @@ class LiveObserver:
             workloads=kube.workloads,
             add_ons=kube.add_ons,
             webhooks=kube.webhooks,
-            unread=(*notes, *etcd_unread, *kube.unread, *more),
+            unread=(*failures, *etcd_unread, *kube.unread, *unlisted),
         )
 
     async def refresh(
         self, state: ClusterState, *hosts: str, parts: frozenset[Part] = EVERYTHING
     ) -> ClusterState:
-        """Read the parts and the named hosts again; what was unread otherwise stays unread."""
+        """Refresh the given parts and hosts of `state`, and keep the errors of other sources."""
         taken_at = self._clock.now()
-        notes: list[Unread] = []
-        machines = await self._machines(notes) if "machines" in parts else state.machines
+        failures: list[Unread] = []
+        machines = await self._machines(failures) if "machines" in parts else state.machines
         known = self._inventory.all()
         names = {h.name for h in known}
-        wanted = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
-        kept = {h.name: h for h in state.hosts}
-        again = [h for h in known if h.name in wanted or h.name not in kept]
+        requested = {*hosts, *(n.host for n in state.nodes if n.name in hosts)}
+        previous = {h.name: h for h in state.hosts}
+        to_read = [h for h in known if h.name in requested or h.name not in previous]
         read, etcd, apis, kube, balancer = await asyncio.gather(
-            self._read_hosts(again, notes, kept, full="startup" in parts),
+            self._read_hosts(to_read, failures, previous, full="startup" in parts),
             self._etcd.read(self._inventory.with_role("etcd"))
             if "etcd" in parts
             else _as_was((state.members, ())),
-            self._api_servers(notes) if "api" in parts else _as_was(state.api_servers),
+            self._api_servers(failures) if "api" in parts else _as_was(state.api_servers),
             self._kube.refresh(known, state) if "nodes" in parts else _as_was(None),
-            self._balance(notes) if "balancer" in parts else _as_was(state.balancer),
+            self._balance(failures) if "balancer" in parts else _as_was(state.balancer),
         )
         fresh = {h.name: h for h in read}
-        merged = tuple((fresh.get(h.name) or kept[h.name]) for h in known)
+        merged = tuple((fresh.get(h.name) or previous[h.name]) for h in known)
         members, etcd_unread = etcd
         nodes, leases, kube_unread = (
             (kube.nodes, kube.leases, kube.unread)
@@ -149,7 +156,7 @@ class LiveObserver:
             machines=machines,
             unread=(
                 *(u for u in state.unread if _still_unread(u, parts, names - fresh.keys())),
-                *notes,
+                *failures,
                 *etcd_unread,
                 *kube_unread,
             ),
@@ -173,28 +180,27 @@ class LiveObserver:
     ) -> tuple[Host, ...]:
         """Read hosts, reusing the slowly changing facts in `known` unless `full` is set."""
 
-        async def one(host: HostConfig) -> Host:
+        async def read_host(host: HostConfig) -> Host:
             silent = Host(name=host.name, address=host.address, roles=host.roles, pool=host.pool)
-            async with self._asking:  # its deadline begins with its turn
+            async with self._asking:  # the timeout starts after the semaphore is acquired
                 read = self._hosts.read(host, None if full else known.get(host.name))
                 return await self._part(f"host {host.name}", read, silent, notes, HOST_READS)
 
-        return tuple(await asyncio.gather(*(one(h) for h in hosts)))
+        return tuple(await asyncio.gather(*(read_host(h) for h in hosts)))
 
     async def _api_servers(
         self, notes: list[Unread], *, load: bool = False
     ) -> tuple[ApiServer, ...]:
-        """`load`: whether their requests in flight are wanted, which no step of a run needs."""
+        """Read all API servers. `load` adds their in-flight requests, which runs do not need."""
         port = self._config.api.port
 
-        async def one(host: HostConfig) -> ApiServer:
+        async def read_server(host: HostConfig) -> ApiServer:
             server, unread = await read_api_server(self._client, host, port, load=load)
             notes.extend(unread)
             return server
 
-        return tuple(
-            await asyncio.gather(*(one(h) for h in self._inventory.with_role("control-plane")))
-        )
+        control_planes = self._inventory.with_role("control-plane")
+        return tuple(await asyncio.gather(*(read_server(h) for h in control_planes)))
 
     async def _part(
         self, source: str, work: Awaitable[T], empty: T, notes: list[Unread], reads: int = 2
@@ -205,7 +211,7 @@ class LiveObserver:
         except PawlError as error:
             notes.append(Unread(source=source, why=str(error)))
         except TimeoutError:
-            notes.append(Unread(source=source, why="no answer within its deadline"))
+            notes.append(Unread(source=source, why="timed out"))
         return empty
 
 
@@ -221,28 +227,32 @@ _SOURCES: dict[str, Part] = {
     "nodes": "nodes",
     "leases in kube-system": "nodes",
 }
-"""How the names of unread sources begin, and the part that they belong to. What stands under no
-part (pods, budgets, workloads, webhooks) is read by `observe` alone."""
+"""Maps the name prefix of each data source to its part of the cluster state.
+
+Sources without a part (pods, PDBs, workloads and webhooks) are read only by `observe`.
+"""
 
 
 def _still_unread(unread: Unread, parts: frozenset[Part], not_read: Collection[str]) -> bool:
-    """Whether what was unread before has not been read again by a refresh of `parts`."""
+    """Return whether a previously failed source was skipped by a refresh of `parts`."""
     if unread.source.startswith("host "):
         return unread.source.removeprefix("host ") in not_read
-    for begin, part in _SOURCES.items():
-        if unread.source.startswith(begin):
+    for prefix, part in _SOURCES.items():
+        if unread.source.startswith(prefix):
             return part not in parts
     return True
 
 
 def api_urls(config: Config, inventory: Inventory) -> list[str]:
-    """Every API server's own URL: where to turn when the balancer does not answer."""
+    """Return the URL of each API server, as fallbacks for when the load balancer is down."""
     return [own_url(h, config.api.port) for h in inventory.with_role("control-plane")]
 
 
 def _with_hosts(nodes: Sequence[Node], hosts: Sequence[Host]) -> tuple[Node, ...]:
-    """Return the nodes that pawl upgrades, completed by what only their host knows: kube-proxy
-    reports no version to the API (Node.status.nodeInfo.kubeProxyVersion is empty since 1.33)."""
+    """Return the nodes that pawl upgrades, with the kube-proxy version read from their hosts.
+
+    The API does not provide it: Node.status.nodeInfo.kubeProxyVersion is empty since 1.33.
+    """
     proxies = {h.name: h.of("kube-proxy").runs or None for h in hosts}
     return tuple(
         msgspec.structs.replace(n, kube_proxy=proxies.get(n.host)) if n.host else n
