@@ -120,7 +120,7 @@ async def test_whether_its_algorithm_takes_new_servers(
         members = await rig.balancer.members()
         assert [(m.name, m.fixed) for m in members] == [("cp-1", fixed), ("cp-2", fixed)]
         if fixed:
-            with pytest.raises(StepFailed, match="HAProxy does not add cp-3"):
+            with pytest.raises(StepFailed, match="HAProxy failed to add server cp-3"):
                 await rig.balancer.add("cp-3", "127.0.0.2", 1)
         else:
             await rig.balancer.add("cp-3", "127.0.0.2", 1)
@@ -168,7 +168,7 @@ async def test_a_server_that_somebody_sets_ready_meanwhile_is_not_taken_for_remo
     if gone:
         await balancer.remove("cp-2", 1)
     else:
-        with pytest.raises(Temporary, match="does not delete cp-2 yet: Only servers in"):
+        with pytest.raises(Temporary, match="cannot delete server cp-2 yet: Only servers in"):
             await balancer.remove("cp-2", 1)
     assert ("cp-2" not in {m.name for m in await balancer.members()}) == gone
     assert ("cp-2" not in rig.file.read_text()) == gone
@@ -190,13 +190,15 @@ async def test_edit_that_haproxy_rejects_changes_nothing(rig: Rig) -> None:
 async def test_an_unknown_server_and_an_odd_name(rig: Rig) -> None:
     with pytest.raises(StepFailed, match="No such server"):
         await rig.balancer.drain("cp-9", 1)
-    with pytest.raises(StepFailed, match="cannot be the name"):
+    with pytest.raises(StepFailed, match="is not a valid HAProxy server name"):
         await rig.balancer.drain("cp-1 state ready; show info", 1)
 
 
 async def test_a_dead_balancer_is_unreachable(rig: Rig) -> None:
     rig.balancer._config = LoadBalancerConfig(host="lb", socket=f"{rig.directory}/gone.sock")
-    with pytest.raises(Unreachable, match=r"runtime socket .*gone.sock on lb does not answer"):
+    with pytest.raises(Unreachable, match=r"runtime socket .*gone.sock on lb does not respond"):
         await rig.balancer.members()
-    with pytest.raises(Unreachable, match=r"\(nothing is listening\); is HAProxy running there"):
+    with pytest.raises(
+        Unreachable, match=r"\(nothing is listening\); check that HAProxy is running"
+    ):
         await rig.balancer.drain("cp-1", 1)

@@ -293,7 +293,7 @@ async def test_a_rolling_update_of_a_daemonset_is_told_until_it_is_complete(
     )
     assert await rolled_out() == "", "there is none"
     await client.send("POST", sets, {"metadata": {"name": "proxy"}, "spec": spec}, Anything)
-    assert "has not seen the change yet" in await rolled_out()
+    assert "has not observed the change yet" in await rolled_out()
     counts = {"currentNumberScheduled": 3, "numberMisscheduled": 0, "desiredNumberScheduled": 3}
     for updated, ready, told in ((1, 3, "1 of 3"), (3, 2, "2 of 3"), (3, 3, "")):
         now = {"numberReady": ready, "updatedNumberScheduled": updated}
@@ -327,7 +327,7 @@ async def test_add_ons_are_read_and_get_other_images(client: KubeClient, tmp_pat
     assert seen == tuple([await add_ons.read(workload) for workload in OF_KUBEADM])
     assert [a.kept_by_others for a in seen] == [False, True]
     assert seen[0].images == old
-    assert seen[0].rolling == f"{KUBE_PROXY}: its controller has not seen the change yet"
+    assert seen[0].rolling == f"{KUBE_PROXY}: its controller has not observed the change yet"
     now = await client.get(f"{apps}/daemonsets/kube-proxy", dict[str, Any])
     assert now["spec"]["template"]["spec"]["containers"][0]["args"] == ["--kept"]
 

@@ -79,14 +79,14 @@ async def snapshot(_: KubeClient, etcd: Gateway, url: str) -> object:
 async def test_an_answer_that_comes_byte_by_byte_is_given_up(tmp_path: Path, call: Call) -> None:
     """What came quickly at first earns no time for the rest."""
     async with slowly(tmp_path, [OK + b" " * 100 * SLOWEST, *[b" "] * PIECES, b"{}"]) as clients:
-        with pytest.raises(Unreachable, match="too slowly"):
+        with pytest.raises(Unreachable, match="is too slow"):
             await call(*clients)
 
 
 @pytest.mark.parametrize("call", [watched, snapshot])
 async def test_so_is_a_refusal(tmp_path: Path, call: Call) -> None:
     async with slowly(tmp_path, [OK.replace(b"200", b"403"), *[b" "] * PIECES]) as clients:
-        with pytest.raises(Unreachable, match="too slowly"):
+        with pytest.raises(Unreachable, match="is too slow"):
             await call(*clients)
 
 

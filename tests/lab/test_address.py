@@ -72,7 +72,7 @@ def test_it_leaves_a_control_plane_before_that_stops(small_lab: Lab, address: st
                 await balancer.drain("cp-1", 5)
                 assert await seen() == [("cp-1", False, "drain"), ("worker-1", True, "ready")]
             assert await guard.claim("cp-1", 6) == (Left(what="drained", name="cp-1", epoch=5),)
-            with pytest.raises(StepFailed, match="no other control plane has taken"):
+            with pytest.raises(StepFailed, match="no other control plane host took over"):
                 await balancer.drain("worker-1", 6)  # nobody else takes part
             # It takes part again, and has to notice that nobody else does.
             with anyio.fail_after(60):

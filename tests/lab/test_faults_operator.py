@@ -52,7 +52,7 @@ def test_five_errors_in_the_configuration_are_told_at_once(
         for sentence in (
             "ssh.prot: unknown key; did you mean `port`?",
             "no-such-key",
-            "is not https; pawl speaks only TLS to the API",
+            "is not https; pawl requires TLS for the API",
             "have the same address",
             "policy.attempts:",
         ):

@@ -96,7 +96,7 @@ def test_a_server_that_pawl_asks() -> None:
         async with talker(BODY, CHUNK) as (port, _), httpx2.AsyncClient() as client:
             await whole(client, "GET", f"http://127.0.0.1:{port}/", 30.0, most=MB)
 
-    with pytest.raises(Unreachable, match="does not stop answering"):
+    with pytest.raises(Unreachable, match="is too large"):
         asyncio.run(go())
 
 

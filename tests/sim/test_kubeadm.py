@@ -478,7 +478,7 @@ async def test_a_control_plane_that_cannot_leave_the_balancer_takes_pods_again()
     assert balancer is not None
 
     async def refuses(name: str, epoch: int, since: float | None = None) -> None:
-        raise StepFailed(f"HAProxy does not set {name} to drain: No such server.")
+        raise StepFailed(f"HAProxy failed to set server {name} to drain: No such server.")
 
     class Drained(Watch):
         async def after(self, effect: Effect) -> None:

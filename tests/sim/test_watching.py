@@ -285,7 +285,7 @@ async def test_a_successor_without_a_place_for_so_long_pauses_the_run(seconds: f
     paced(cluster, Pace(unschedulable_timeout=seconds), eviction=600.0)
     ended = await drive(cluster, planned(cluster, replaced(cluster)))
     assert ended.outcome == "paused"
-    assert "has no node: 0/4 nodes are available" in ended.why
+    assert "is Pending: 0/4 nodes are available" in ended.why
     assert f"unschedulable for {seconds:.0f} s. Add capacity" in ended.why
     assert seconds <= paused_at(cluster) - at[0] < seconds + 30.0
 

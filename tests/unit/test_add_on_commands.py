@@ -45,7 +45,7 @@ async def test_it_gets_the_release_and_the_cluster(add_ons: LiveAddOns, tmp_path
 
 
 async def test_what_it_prints_goes_into_no_message(add_ons: LiveAddOns, tmp_path: Path) -> None:
-    with pytest.raises(StepFailed, match="it ended with 3") as failed:
+    with pytest.raises(StepFailed, match="it exited with status 3") as failed:
         await add_ons.install(add_on(tmp_path, "echo password: hunter2 >&2; exit 3"), "2.0.0")
     log = tmp_path / "log"
     assert "hunter2" not in str(failed.value)

@@ -80,16 +80,22 @@ def test_both_forms_say_the_same(tmp_path: Path, name: str, text: str) -> None:
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ('n ansible_user=\'{{ lookup("pipe", "id") }}\'', "is no user, and templates are not"),
-        ("n ansible_user=-oProxyCommand=x", "is no user"),
-        ("n ansible_port=22;reboot", "is no port"),
-        ("n ansible_ssh_common_args='-J -oProxyCommand=x'", "is no jump host"),
-        ("n ansible_ssh_common_args='-J a,b'", "`a,b` is no jump host.* give --jump"),
-        ("n ansible_ssh_common_args='-o ProxyCommand=\"nc %h %p\"'", "`nc %h %p` is no jump host"),
-        ("n\n[bastion]\nb ansible_host='{{ x }}'", "is no jump host"),
+        (
+            'n ansible_user=\'{{ lookup("pipe", "id") }}\'',
+            "is not a valid user, and pawl does not render templates",
+        ),
+        ("n ansible_user=-oProxyCommand=x", "is not a valid user"),
+        ("n ansible_port=22;reboot", "is not a valid port"),
+        ("n ansible_ssh_common_args='-J -oProxyCommand=x'", "is not a valid jump host"),
+        ("n ansible_ssh_common_args='-J a,b'", "`a,b` is not a valid jump host.* pass --jump"),
+        (
+            "n ansible_ssh_common_args='-o ProxyCommand=\"nc %h %p\"'",
+            "`nc %h %p` is not a valid jump host",
+        ),
+        ("n\n[bastion]\nb ansible_host='{{ x }}'", "is not a valid jump host"),
         ("n ansible_host='1", "line 1: No closing quotation"),
-        ("# nobody", "names no host; `ansible-inventory --list --yaml -i`"),
-        ("#!/usr/bin/env python3\nimport json", "names no host"),
+        ("# nobody", "contains no hosts; `ansible-inventory --list --yaml -i`"),
+        ("#!/usr/bin/env python3\nimport json", "is a dynamic inventory"),
     ],
 )
 def test_what_makes_no_sense_is_told(tmp_path: Path, line: str, said: str) -> None:
@@ -100,7 +106,7 @@ def test_what_makes_no_sense_is_told(tmp_path: Path, line: str, said: str) -> No
 
 def test_one_way_to_log_in_to_all_of_them(tmp_path: Path) -> None:
     (path := tmp_path / "hosts").write_text(INI)
-    with pytest.raises(ConfigError, match=r"different users .* give --ssh-user") as caught:
+    with pytest.raises(ConfigError, match=r"different users .* pass --ssh-user") as caught:
         login.of(path, login.Login())
     assert "different ports (22 on node2, 2222 on node4)" in caught.value.problems[1]
     given = login.Login(user="me", port=2022)
@@ -282,7 +288,7 @@ def test_inventory_directory_follows_ansible_precedence(tmp_path: Path, case: st
         ("host_vars/h", "ansible_port: '{{ p | default(22) }}'", "templates.*--ssh-port"),
         ("host_vars/h", "ansible_ssh_common_args: '{{ proxy }}'", "templates.*--jump"),
         ("host_vars/h", "ansible_private_key_file: '{{ keys }}/id'", "templated.*--ssh-key"),
-        ("host_vars/h", VAULT, "which is encrypted: give --ssh-user"),
+        ("host_vars/h", VAULT, "which is encrypted: pass --ssh-user"),
         ("more", VAULT, "encrypted with Ansible Vault"),
         ("aws_ec2.yml", "plugin: amazon.aws.aws_ec2", "dynamic inventory"),
         ("more", "n[0:99999999999]", "more than"),

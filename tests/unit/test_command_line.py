@@ -160,7 +160,7 @@ def test_a_host_list_out_of_a_spreadsheet_has_its_mark_at_the_start(tmp_path: Pa
     assert "- {name: cp-1, " in out
     (tmp_path / "hosts.csv").write_bytes(b"caf\xe9,198.18.0.1,worker\n")
     code, _, err = pawl("init", "hosts.csv", "-o", "-", "-k", "k", at=tmp_path)
-    assert (code, "is no text in UTF-8" in err) == (4, True)
+    assert (code, "is not UTF-8 text" in err) == (4, True)
 
 
 @pytest.mark.parametrize("command", ["scan", "inventory"])

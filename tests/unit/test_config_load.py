@@ -86,7 +86,7 @@ def test_the_go_cache(good: dict[str, Any], tmp_path: Path, given: str, read: st
         ("http://10.1.2.3.example/deb", "is not https"),
         ("ftp://mirror.example/deb", "is not a URL"),
         ("https:///deb", "is not a URL"),
-        ("https://a:b@mirror.example/deb", "holds a password"),
+        ("https://a:b@mirror.example/deb", "contains a password"),
         ("", "is empty"),
     ],
 )
@@ -125,11 +125,11 @@ def test_five_errors_at_once(good: dict[str, Any], tmp_path: Path) -> None:
     found = problems(good, tmp_path)
     assert len(found) == 7
     for path, fix in {
-        "hosts[2].roles[0]": "write one of etcd, control-plane, worker, load-balancer",
+        "hosts[2].roles[0]": "expected one of etcd, control-plane, worker, load-balancer",
         "hosts[0] and hosts[1]": "two hosts cannot share an address",
         "ssh.prot": "did you mean `port`?",
         "api.endpoint": "https://198.18.0.2:6443",
-        "policy.timeouts.read": "write a number ≥ 0 (default: 5.0)",
+        "policy.timeouts.read": "expected a number ≥ 0 (default: 5.0)",
         "etcd.key": "chmod 600",
         "etcd.cert": "is missing",
     }.items():
@@ -140,22 +140,26 @@ def test_five_errors_at_once(good: dict[str, Any], tmp_path: Path) -> None:
     ("section", "change", "sentence"),
     [
         ("load_balancer", {"host": "lb-2"}, "load_balancer.host: no host is named `lb-2`"),
-        ("load_balancer", {"kind": "health", "address": "vip"}, "load_balancer.address: name the"),
+        ("load_balancer", {"kind": "health", "address": "vip"}, "load_balancer.address: set it to"),
         ("machines", {"provider": "lab"}, "machines.lab: is missing"),
         ("policy", {"durations": {"swap-apiserver": 9.0}}, "did you mean `swap-api-server`?"),
         ("layout", {"unit": "kubelet.service"}, "layout.unit: `kubelet.service` is the same"),
         ("layout", {"epoch": "/var/epoch"}, "layout.epoch: `/var/epoch` is the same for all"),
-        ("cluster", "../shop", "cluster: `../shop` cannot be part of a file's name"),
+        ("cluster", "../shop", "cluster: `../shop` cannot be used in file names"),
         ("ssh", {"key": "nowhere", "known_hosts": "known_hosts"}, "ssh.key: no file at"),
-        ("ssh", {"known_hosts": "known_hosts"}, "ssh.key: is missing; name a private key, or set"),
+        (
+            "ssh",
+            {"known_hosts": "known_hosts"},
+            "ssh.key: is missing; specify a private key, or set",
+        ),
         ("ssh", {"key": "key", "known_hosts": "known_hosts", "jump": "me@"}, "ssh.jump: `me@` is"),
         (
             "artifacts",
             {"sources": ["cache", "torrent"]},
-            "artifacts.sources[1]: holds `torrent`; write one of",
+            "artifacts.sources[1]: invalid value `torrent`; expected one of",
         ),
-        ("hosts", [], "hosts: names no host"),
-        ("etcd", ["ca"], "etcd: holds a list, but must be a section"),
+        ("hosts", [], "hosts: contains no hosts"),
+        ("etcd", ["ca"], "etcd: is a list, but must be a section"),
         ("api", {"endpoint": "https://h.invalid", "kubeconfig": "kubeconfig"}, "does not resolve"),
     ],
 )
@@ -179,11 +183,13 @@ def test_mistakes_in_the_pace(good: dict[str, Any], tmp_path: Path) -> None:
     }
     assert problems(good, tmp_path) == (
         "policy.pace.min_start: unknown key; did you mean `min_starts`?",
-        "policy.pace.starts_share: holds `1.5`; write a number ≥ 0 and ≤ 1 (default: 0.05)",
-        "policy.pace.min_starts: holds `0`; write a whole number ≥ 1 and ≤ 100000 (default: 2)",
-        "policy.pace.settle: holds `-1`; write a number ≥ 0 and ≤ 86400 (default: 10.0)",
-        "policy.pace.ready: holds `nan`; write a number ≥ 0 and ≤ 86400 (default: 10.0)",
-        "policy.pace.boot: holds `inf`; write a number ≥ 0 and ≤ 86400 (default: 60.0)",
+        "policy.pace.starts_share: invalid value `1.5`; expected a number ≥ 0 and ≤ 1 (default: "
+        "0.05)",
+        "policy.pace.min_starts: invalid value `0`; expected an integer ≥ 1 and ≤ 100000 "
+        "(default: 2)",
+        "policy.pace.settle: invalid value `-1`; expected a number ≥ 0 and ≤ 86400 (default: 10.0)",
+        "policy.pace.ready: invalid value `nan`; expected a number ≥ 0 and ≤ 86400 (default: 10.0)",
+        "policy.pace.boot: invalid value `inf`; expected a number ≥ 0 and ≤ 86400 (default: 60.0)",
     )
 
 
@@ -208,11 +214,11 @@ def test_files_that_cannot_be_used_are_told_with_the_other_mistakes(
     good["ssh"]["port"] = 0
     found = "\n".join(problems(good, tmp_path))
     assert "ssh.key" in found
-    assert "is locked by a passphrase" in found
+    assert "is protected by a passphrase" in found
     assert "ssh.known_hosts: " in found
     assert "etcd.ca: " in found
-    assert "ca.crt holds no certificate" in found
-    assert "other.key is not the key of the certificate" in found
+    assert "ca.crt contains no certificate" in found
+    assert "other.key does not match the certificate" in found
     assert "ssh.port" in found
 
 
@@ -235,7 +241,10 @@ def test_a_kubeconfig_that_trusts_every_server_is_refused(
 
 @pytest.mark.parametrize(
     ("name", "sentence"),
-    [("key", "is no private key of SSH"), ("etcd.crt", "is no certificate with its key")],
+    [
+        ("key", "is not an SSH private key"),
+        ("etcd.crt", "are not a certificate and an unencrypted private key"),
+    ],
 )
 def test_a_file_of_another_kind_is_named(
     good: dict[str, Any], tmp_path: Path, name: str, sentence: str
@@ -271,21 +280,21 @@ def test_no_host_with_a_role(good: dict[str, Any], tmp_path: Path) -> None:
 
 def test_a_key_given_twice_is_not_silently_the_last(tmp_path: Path) -> None:
     (tmp_path / "pawl.yaml").write_text("cluster: a\ncluster: b\n")
-    with pytest.raises(ConfigError, match="`cluster` stands twice"):
+    with pytest.raises(ConfigError, match="duplicate key `cluster`"):
         load_config(tmp_path / "pawl.yaml")
 
 
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        (b"cluster: {{ .Values.x }}\n", "line 1: a key is a word, not a list or a section"),
-        (b"a: 1\n? [b]\n: c\n", "line 2: a key is a word"),
+        (b"cluster: {{ .Values.x }}\n", "line 1: a key must be a scalar, not a list or a mapping"),
+        (b"a: 1\n? [b]\n: c\n", "line 2: a key must be a scalar"),
         (b"a: 1\n---\nb: 1\n", "line 2: expected a single document"),
         (b"a: 1\nb: [\n", "line 3: while parsing a flow"),
         (b"&a\ncluster: x\nhosts: *a\n", "line 1: found unconstructable recursive node"),
         (b"a: &a {b: {c: *a}}\n", "line 1: found unconstructable recursive node"),
         (b"a: \xe9\n", "not UTF-8"),
-        (b"a: \x00\n", "it holds bytes of zero"),
+        (b"a: \x00\n", "it contains null bytes"),
     ],
 )
 def test_a_file_that_is_no_yaml_says_where(text: bytes, said: str, tmp_path: Path) -> None:
@@ -296,7 +305,7 @@ def test_a_file_that_is_no_yaml_says_where(text: bytes, said: str, tmp_path: Pat
 
 
 def test_an_empty_file_and_a_missing_one(tmp_path: Path) -> None:
-    assert "the file: holds nothing" in problems(None, tmp_path)[0]
+    assert "the file: is empty" in problems(None, tmp_path)[0]
     with pytest.raises(ConfigError, match="cannot be read"):
         load_config(tmp_path / "absent.yaml")
 
@@ -319,7 +328,7 @@ def test_gates_from_a_file_lie_under_those_of_pawl_yaml(
     assert gates["queue"].limit == 9
     assert not gates["cpu"].enabled
     (tmp_path / "gates.yaml").write_text("5: {ratio: 1.4}\n")
-    assert "5: is a number; a gate has a name" in problems(good, tmp_path)
+    assert "5: a health check name must be a string" in problems(good, tmp_path)
 
 
 def test_mistakes_in_metrics(good: dict[str, Any], tmp_path: Path) -> None:
@@ -333,20 +342,20 @@ def test_mistakes_in_metrics(good: dict[str, Any], tmp_path: Path) -> None:
     }
     found = "\n".join(problems(good, tmp_path))
     assert "metrics.gates.cpu.ratoi: unknown key; did you mean `ratio`?" in found
-    assert "everybody on the way could read the token" in found
-    assert "holds a secret but others may read it" in found
+    assert "the token would be sent unencrypted" in found
+    assert "contains a secret but is accessible to other users" in found
     assert "needs both `cert` and `key`" in found
     assert "metrics.rules[0]: no file at" in found
     good["metrics"] = {"url": "http://prometheus.example:9090", "password_file": "token"}
     found = "\n".join(problems(good, tmp_path))
-    assert "everybody on the way could read the password" in found
+    assert "the password would be sent unencrypted" in found
     assert "needs both `user` and `password_file`" in found
     good["metrics"] |= {"user": "pawl", "token_file": "token"}
-    assert "give a password or a token" in "\n".join(problems(good, tmp_path))
+    assert "use either a password or a token" in "\n".join(problems(good, tmp_path))
     good["metrics"] = {"url": "http://127.0.0.1:99999", "gates": {"cpu": {"ratio": -1}}}
     found = "\n".join(problems(good, tmp_path))
     assert "`http://127.0.0.1:99999` is not a URL (Port out of range" in found
-    assert "metrics.gates.cpu.ratio: holds `-1`; write a number > 0" in found
+    assert "metrics.gates.cpu.ratio: invalid value `-1`; expected a number > 0" in found
     good["metrics"] = {"url": "http://127.0.0.1:9090", "gates": {"mine": {"query": "up"}}}
     assert "needs `kind` and `query`" in problems(good, tmp_path)[0]
 
@@ -374,9 +383,9 @@ def test_a_wrong_directory_names_the_file_that_was_meant(
     with pytest.raises(ConfigError) as caught:
         find_config(None)
     assert caught.value.where == str(below / "pawl.yaml")
-    assert f"give --config {tmp_path / 'pawl.yaml'}" in str(caught.value)
+    assert f"pass --config {tmp_path / 'pawl.yaml'}" in str(caught.value)
     monkeypatch.setenv("PAWL_CONFIG", "old/pawl.yaml")
-    with pytest.raises(ConfigError, match=r"which \$PAWL_CONFIG names"):
+    with pytest.raises(ConfigError, match=r"set by \$PAWL_CONFIG"):
         find_config(None)
 
 

@@ -43,7 +43,7 @@ def test_a_host_list_tells_all_its_mistakes() -> None:
         draft.hosts_from(b"cp-1,198.18.0.1,control-plan\nw-1\n", "hosts.csv")
     assert caught.value.problems == (
         "line 1: unknown role `control-plan`; did you mean `control-plane`?",
-        "line 2: write name,address,role+role[,pool]",
+        "line 2: expected name,address,role+role[,pool]",
     )
 
 

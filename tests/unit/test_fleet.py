@@ -610,7 +610,7 @@ def test_what_another_pawl_has_run_holds_nothing(tmp_path: Path) -> None:
 def test_a_mistake_in_waves_is_told(tmp_path: Path) -> None:
     Site(tmp_path, "dev-1")
     wrong = [*WAVES, {"name": "dev", "clusters": [], "after": "stagin"}]
-    with pytest.raises(Exception, match="no wave above is named `stagin`"):
+    with pytest.raises(Exception, match="no earlier wave is named `stagin`"):
         load_fleet(fleet_file(tmp_path, waves=wrong))
 
 
@@ -618,7 +618,7 @@ def test_who_approves_in_one_file_does_not_approve_in_another(tmp_path: Path) ->
     files = [Site(tmp_path, name, page={"look": [name]}).file for name in ("dev", "prod")]
     assert together(files[:1]).clusters == (str(files[0]),)
     with pytest.raises(
-        ConfigError, match=r"(?s)prod/pawl.yaml.* name the clusters in one fleet.yaml"
+        ConfigError, match=r"(?s)prod/pawl.yaml.* list the clusters in a single fleet.yaml"
     ):
         together(files)
 
@@ -658,7 +658,7 @@ def test_a_freeze_that_would_hold_nothing_back_is_refused(tmp_path: Path) -> Non
     Site(tmp_path, "dev-1")
     freeze = [{"from": "2026-12-18", "until": "2027-01-03", "reason": "Christmas trade"}]
     assert load_fleet(fleet_file(tmp_path, freeze=freeze)).freeze
-    with pytest.raises(ConfigError, match="freeze: binds no cluster without `waves`"):
+    with pytest.raises(ConfigError, match="freeze: has no effect without `waves`"):
         load_fleet(fleet_file(tmp_path, freeze=freeze, waves=[]))
 
 

@@ -58,7 +58,7 @@ def test_a_signal_that_ended_it_is_told_as_a_shell_does() -> None:
 
 
 def test_a_program_that_is_not_there_is_told_before_anything_begins() -> None:
-    with pytest.raises(ConfigError, match="no program 'kubeadmm'"):
+    with pytest.raises(ConfigError, match="'kubeadmm' was not found"):
         Foreground(["kubeadmm", "upgrade"])
 
 

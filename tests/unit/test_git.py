@@ -107,5 +107,5 @@ def test_a_part_of_the_history_does_not_tell_what_has_changed_a_folder(at: Path)
 
 
 def test_an_environment_of_another_repository_is_told(at: Path) -> None:
-    with pytest.raises(Refused, match="lies outside of the repository"):
+    with pytest.raises(Refused, match="is outside the repository"):
         Git(at).text(at.parent / "other/versions")

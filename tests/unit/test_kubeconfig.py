@@ -133,12 +133,16 @@ def test_the_prober_says_what_it_cannot_honour(
 @pytest.mark.parametrize(
     ("user", "cluster", "said"),
     [
-        ({"exec": PLUGIN | {"interactiveMode": "Always"}}, {}, "somebody at the terminal"),
-        ({"token": "t", "as-groups": ["ops"]}, {}, "without `as`, the name"),
+        ({"exec": PLUGIN | {"interactiveMode": "Always"}}, {}, "requires a terminal"),
+        ({"token": "t", "as-groups": ["ops"]}, {}, "without a user name in `as`"),
         ({"token": "t"}, {"proxy-url": "socks5://me:secret@198.18.0.7:1080"}, "only HTTP proxies"),
         ({"token": "t"}, {"proxy-url": "198.18.0.7:3128"}, "must start with http:// or"),
-        ({"token": "t"}, {"proxy-url": "http://198.18.0.7:312B"}, "is no URL: Invalid port"),
-        ({"token": "t"}, {"server": "https://198.18.0.9:644B"}, "is no URL: Invalid port"),
+        (
+            {"token": "t"},
+            {"proxy-url": "http://198.18.0.7:312B"},
+            "is not a valid URL: Invalid port",
+        ),
+        ({"token": "t"}, {"server": "https://198.18.0.9:644B"}, "is not a valid URL: Invalid port"),
     ],
 )
 def test_what_pawl_cannot_honour_is_refused(

@@ -31,7 +31,7 @@ def place() -> Iterator[str]:
 def test_a_page_is_read_whole_or_not_at_all(place: str) -> None:
     assert page(f"{place}/there", most=100, seconds=5) == b"x" * 100
     assert page(f"{place}/none", most=100, seconds=5) is None
-    for path, most, why in (("there", 99, "more than 99"), ("away", 99, "anybody on the way"),
+    for path, most, why in (("there", 99, "more than 99"), ("away", 99, "modified in transit"),
                             ("round", 99, "could not be read")):  # fmt: skip
         with pytest.raises(Unreachable, match=why):
             page(f"{place}/{path}", most=most, seconds=5)

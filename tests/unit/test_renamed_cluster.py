@@ -33,7 +33,10 @@ def test_a_renamed_cluster_whose_run_has_failed_still_holds_its_wave(tmp_path: P
         async with followed(fleet) as clusters:
             stands = clusters[0].standing
             assert (clusters[0].name, stands.kind) == ("dev-1", "stopped")
-            assert "was dev-1 before, whose run run-dev-1 is not over; write dev-1" in stands.why
+            assert (
+                "named dev-1, and its run run-dev-1 is unfinished; change the name back to dev-1"
+                in stands.why
+            )
             answer = decide(fleet.waves, await members(fleet, clusters), time.time())["dev-2"]
             assert isinstance(answer, Wait)
             assert "dev-1 has stopped and blocks dev" in answer.why
@@ -47,7 +50,7 @@ def test_a_name_may_change_once_the_run_is_over(tmp_path: Path) -> None:
     assert load_config(over.file, offline=True).cluster == "dev-one"
     site = Site(tmp_path, "dev-2").planned().approved().began(3)
     renamed(site)
-    with pytest.raises(ConfigError, match="whose run run-dev-2 is not over"):
+    with pytest.raises(ConfigError, match="its run run-dev-2 is unfinished"):
         load_config(site.file, offline=True)
 
 

@@ -36,6 +36,6 @@ def test_a_certificate_that_is_not_trusted_is_told_without_openssls_words() -> N
 def test_a_late_answer_names_what_was_asked() -> None:
     """A long list may be late where everything else is quick."""
     late = unanswered("https://a:6443/api/v1/pods", httpx2.ReadTimeout(""), 10.0)
-    assert late == "https://a:6443/api/v1/pods did not answer within 10 s"
+    assert late == "https://a:6443/api/v1/pods did not respond within 10 s"
     gone = unanswered("https://a:6443/api/v1/pods", httpx2.ConnectTimeout(""), 10.0)
-    assert gone == "https://a:6443 took no connection within 3 s"
+    assert gone == "https://a:6443 did not accept a connection within 3 s"

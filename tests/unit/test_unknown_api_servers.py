@@ -29,7 +29,7 @@ def test_one_that_pawl_yaml_does_not_name_makes_the_reading_incomplete() -> None
     client = cast(KubeClient, Client("10.0.0.1", "10.0.0.2", "10.0.0.3"))
     assert anyio.run(strangers, client, 3) == ()
     (unread,) = anyio.run(strangers, client, 2)
-    assert "10.0.0.3:6443 serve, and `hosts` in pawl.yaml has 2 control planes" in unread.why
+    assert "10.0.0.3:6443, but `hosts` in pawl.yaml has 2 control planes" in unread.why
 
 
 def test_an_api_that_is_busy_does_not_say_that_there_is_no_other() -> None:

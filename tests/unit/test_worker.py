@@ -312,7 +312,7 @@ def test_a_pawl_yaml_that_is_broken_from_the_start_holds_its_own_cluster(
     assert set(taken_up(tmp_path, Looks())) == {whole.plan.digest}
     with pytest.raises(SystemExit):
         main(["fleet", "status", "-f", str(tmp_path / "fleet.yaml")])
-    assert re.search("dev-1 .*dev-1/pawl.yaml has a mistake", capsys.readouterr().out)
+    assert re.search("dev-1 .*dev-1/pawl.yaml is invalid", capsys.readouterr().out)
 
 
 def test_to_hand_a_run_on_is_no_order_of_a_person(tmp_path: Path) -> None:

@@ -43,7 +43,7 @@ def test_numbers_follow_yaml_1_2(tmp_path: Path, text: str, value: object) -> No
         ("state: !!timestamp x", "not a valid timestamp"),
         ("state: !!map x", "not a valid map"),
         (f"state: {'9' * 5000}", "not a valid int"),
-        ("state: ~nobody9/x", "`~nobody9/x` belongs to no known user"),
+        ("state: ~nobody9/x", "`~nobody9/x` refers to an unknown user's home directory"),
         (f"artifacts: {{packages_key: {'a' * 5000}}}", "too long|no file at"),
         ('store: "postgresql://[::1"', "invalid value"),
         ("sops:\n    mac: ENC[AES256_GCM,data:x]", "encrypted with SOPS"),

@@ -236,9 +236,9 @@ def test_all_mistakes_of_a_fleet_are_told_at_once(tmp_path: Path) -> None:
         "page.user_header: is missing",
     ):
         assert words in told
-    with pytest.raises(ConfigError, match="no file is at"):
+    with pytest.raises(ConfigError, match="no file matches"):
         load_fleet(fleet_yaml(tmp_path))
-    with pytest.raises(ConfigError, match="nobody is signed in"):
+    with pytest.raises(ConfigError, match="users cannot sign in"):
         load_fleet(fleet_yaml(tmp_path, approve=["leads"]))
 
 

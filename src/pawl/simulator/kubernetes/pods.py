@@ -368,7 +368,7 @@ class SimPods:
         d = self._named(namespace, owner)
         if d is None or len(self._own(d)) >= d.replicas:
             return ""
-        return f"{d.name}-new has no node: 0/{len(self.nodes)} nodes are available."
+        return f"{d.name}-new is Pending: 0/{len(self.nodes)} nodes are available."
 
     def _named(self, namespace: str, owner: str) -> Deployment | None:
         return next(
