@@ -18,40 +18,40 @@ from pawl.cli.options import CONFIG, shown_default
 INTRO = """\
 # Commands
 
-Every command has `--help` with examples; this page is made from the same text. Commands about a
-cluster take `--config FILE` (`-c`), else `$PAWL_CONFIG`, else `./pawl.yaml`. With `-o json` or
-`-o yaml` standard output is for programs, and what is told beside it goes to standard error.
+Every command has `--help` with examples; this page is generated from the same text. Cluster
+commands read `--config FILE` (`-c`), which defaults to `$PAWL_CONFIG`, then `./pawl.yaml`. With
+`-o json` or `-o yaml`, standard output is machine-readable and messages go to standard error.
 Every command accepts `-v` and `-vv` for [verbose output](troubleshooting.md#verbose-output).
 
 ## Exit codes
 
 | code | meaning |
 | --- | --- |
-| 0 | done, or nothing to warn of |
-| 1 | warnings; a gate that failed; an approval that is missing; a run that is paused |
-| 2 | blockers, or refused: nothing was touched; a run that was aborted |
-| 3 | something could not be read: never reported as clean |
-| 4 | an error: usage, configuration, a run that failed |
-| 75 | another pawl works on this cluster: ask again, after 15 s say |
+| 0 | success, no warnings |
+| 1 | warnings, a failed health check, a missing approval, or a paused run |
+| 2 | blockers or a refused command (nothing was changed), or an aborted run |
+| 3 | some data could not be read, so the result is incomplete |
+| 4 | a usage or configuration error, or a failed run |
+| 75 | another pawl process is using this cluster; retry later, for example after 15 s |
 | 130 | stopped safely by a signal |
-| 141 | whoever read the output went away |
+| 141 | the output pipe was closed |
 
-When several are true of one look, 2 comes before 3, and 3 before 1. The commands below say where
-they mean something of their own.
+If several codes apply, 2 takes precedence over 3, and 3 over 1. Command-specific meanings are
+described with each command below.
 
 ## Environment
 
 | variable | meaning |
 | --- | --- |
-| `PAWL_CONFIG` | pawl.yaml, where `--config` does not name it |
+| `PAWL_CONFIG` | path to pawl.yaml, if `--config` is not given |
 | `PAWL_CACHE` | the cache; else `$XDG_CACHE_HOME/pawl`, else `~/.cache/pawl` |
 | `PAWL_DATA` | installed release data; else `$XDG_DATA_HOME/pawl`, else `~/.local/share/pawl` |
 | `PAWL_DATA_URL` | default of `pawl data update --from` |
 | `PAWL_GO_CACHE` | default of `artifacts.go_cache` |
-| `PAWL_KUBERNETES_RELEASES` | a mirror laid out like `https://dl.k8s.io`; https only |
-| `PAWL_ETCD_RELEASES` | a mirror laid out like etcd's release pages; https only |
-| `PAWL_LAB_ROOT` | where labs are recorded; else `/var/lib/pawl/labs` |
-| `PAWL_LAB_ARTIFACTS` | a directory of binaries that a lab looks into first |
+| `PAWL_KUBERNETES_RELEASES` | a mirror with the layout of `https://dl.k8s.io`; HTTPS only |
+| `PAWL_ETCD_RELEASES` | a mirror with the layout of etcd's release pages; HTTPS only |
+| `PAWL_LAB_ROOT` | directory for lab clusters; default `/var/lib/pawl/labs` |
+| `PAWL_LAB_ARTIFACTS` | a directory of binaries that labs search first |
 
 ## Shell completion
 
@@ -99,7 +99,7 @@ PAGES = {
     "lab": "lab.md",
     "demo": "demo.md",
 }
-"""Where each command is described with its reasons."""
+"""The documentation page that explains each command."""
 
 
 def reference() -> str:
@@ -144,11 +144,11 @@ def _prose(help_text: str) -> str:
     if "Parameters" in body:
         body = body[: body.index("Parameters")]
     text = f"{first.strip()}\n\n" + "\n".join(body).strip()
-    said, _, examples = text.partition("For example:\n")
+    description, _, examples = text.partition("For example:\n")
     if not examples:
-        return said.strip()
+        return description.strip()
     shown = "\n".join(line.removeprefix("    ") for line in examples.strip("\n").splitlines())
-    return f"{said.strip()}\n\n```\n{shown.strip()}\n```"
+    return f"{description.strip()}\n\n```\n{shown.strip()}\n```"
 
 
 def _word(argument: Argument) -> str:

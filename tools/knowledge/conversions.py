@@ -30,11 +30,11 @@ OBJECTS = 6
 """Random objects of each pair in the corpus, of either outcome, against which `pawl lint --fix` is
 tested."""
 SCHEMES = (35, 37)
-"""Minors whose schemes are asked, the newest last: 1.36 has dropped autoscaling/v2beta1 and v2beta2
-from its scheme, and scheduling.k8s.io/v1alpha1."""
+"""Minor versions whose schemes are tested, oldest first. 1.35 is needed because 1.36 dropped
+autoscaling/v2beta1, v2beta2 and scheduling.k8s.io/v1alpha1 from its scheme."""
 
 ELSEWHERE = "<other fields>"
-"""What the program says for a value that comes from other fields of the object (`tree.go`)."""
+"""The converter's placeholder for a value that is derived from other fields (`tree.go`)."""
 
 Row = dict[str, Any]
 

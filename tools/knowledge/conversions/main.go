@@ -1,11 +1,11 @@
-// What an API server makes of an object in two versions of its API: upstream's own defaulting and
-// conversion, called for the same manifest under both names.
+// Compares how an API server interprets the same manifest under two API versions, using upstream's
+// defaulting and conversion functions.
 //
-//	conversions API-SOURCE differences OLD=NEW …   for which fields the two differ, one pair a line
-//	conversions API-SOURCE objects N OLD=NEW …     N random manifests a pair, and whether they do
+//	conversions API-SOURCE differences OLD=NEW …   the fields that differ, one pair per line
+//	conversions API-SOURCE objects N OLD=NEW …     N random manifests per pair, and whether they differ
 //
-// OLD and NEW are group/version/Kind. API-SOURCE is the directory of the module k8s.io/api, read for
-// the constants of its types. Pairs that the scheme of this release does not hold are left out.
+// OLD and NEW are group/version/Kind. API-SOURCE is the directory of the k8s.io/api module, which
+// provides the typed constants. Pairs that are not in this release's scheme are skipped.
 package main
 
 import (

@@ -9,8 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Object is one line of "objects": a manifest without apiVersion and kind, and whether both versions
-// make the same of it.
+// Object is one output line of "objects": a manifest without apiVersion and kind, and whether both
+// API versions interpret it identically.
 type Object struct {
 	From   string `json:"from"`
 	To     string `json:"to"`
@@ -18,8 +18,8 @@ type Object struct {
 	Object tree   `json:"object"`
 }
 
-// objects are random manifests that the old version takes, the same ones each time: up to `count` of
-// which both versions make the same, and as many of which they do not.
+// objects returns deterministic random manifests that are valid in the old version: up to `count`
+// that both versions interpret identically, and as many that they do not.
 func (p Pair) objects(constants map[string][]string, count int) []Object {
 	full := p.full(constants)
 	seed := fnv.New64()

@@ -14,13 +14,13 @@ import (
 	"k8s.io/kubernetes/pkg/api/legacyscheme"
 )
 
-// Pair is an API and the one that can take its place.
+// Pair is an API version and its replacement.
 type Pair struct{ old, new schema.GroupVersionKind }
 
-// Difference is a field that makes the two versions differ when it is "given", "absent", "empty" or
-// "zero" (0 or false). Was and Is are what the old and the new version make of it, where that does
-// not depend on the rest of the object. To is the field of the new one that holds its value; when that is
-// Path itself, the new one writes it otherwise.
+// Difference is a field that the two versions interpret differently when it is "given", "absent",
+// "empty" or "zero" (0 or false). Was and Is are the resulting old and new values, if they do not
+// depend on other fields. To is the field that holds the value in the new version. If To equals
+// Path, the new version uses a different format.
 type Difference struct {
 	Path string `json:"path"`
 	When string `json:"when"`
@@ -29,8 +29,7 @@ type Difference struct {
 	To   string `json:"to,omitempty"`
 }
 
-// internal is the object as an API server holds it in memory, without its status, which is not the
-// manifest's.
+// internal returns the API server's in-memory form of the object, without its status.
 func internal(gvk schema.GroupVersionKind, object tree, defaults bool) (runtime.Object, error) {
 	whole := tree{}
 	for key, value := range object {
@@ -58,8 +57,8 @@ func internal(gvk schema.GroupVersionKind, object tree, defaults bool) (runtime.
 	return out, nil
 }
 
-// same says whether both versions make the same of the object; an error when the old one refuses it.
-// A default may be the time of day, so that what differs is asked once more.
+// same reports whether both versions interpret the object identically. It fails if the old version
+// rejects it. A mismatch is retried once, because a default can be the current time.
 func (p Pair) same(object tree, defaults bool) (bool, error) {
 	for range 2 {
 		a, err := internal(p.old, object, defaults)
@@ -160,8 +159,8 @@ func implied(found []Difference, d Difference) bool {
 	})
 }
 
-// gone are the fields whose value the new version does not take where it stands. Each is tried alone
-// and without defaults; of fields that are gone with all that is in them, the outermost is named.
+// gone returns the fields that the new version does not accept at the same path. Each is tested
+// alone and without defaults. For a removed subtree, only its root is returned.
 func (p Pair) gone(full tree) []Difference {
 	found := []Difference{}
 	var search func(path []string) bool
@@ -198,8 +197,8 @@ func (p Pair) gone(full tree) []Difference {
 	return found
 }
 
-// left are the fields of which nothing was left when those that are gone were taken out, and which
-// mean something even so. They are taken out too.
+// left returns the fields that are empty after the removed fields are deleted but still have an
+// effect. It deletes them too.
 func (p Pair) left(full tree) []Difference {
 	var found []Difference
 	for _, path := range slices.Backward(paths(full, nil)) {

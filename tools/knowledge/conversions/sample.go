@@ -45,12 +45,12 @@ func read(api string) map[string][]string {
 	return out
 }
 
-// oneOf is a text of a type with constants; the first stands for it.
+// oneOf is a string type with constants. The first constant is used as its sample value.
 type oneOf []string
 
 func (o oneOf) MarshalJSON() ([]byte, error) { return []byte(strconv.Quote(o[0])), nil }
 
-// anyKey stands for whatever a map may have for a key.
+// anyKey is a placeholder for any map key.
 const anyKey = "{}"
 
 type sampler struct {
@@ -126,8 +126,8 @@ func (s *sampler) sample(t reflect.Type, above []reflect.Type) any {
 	panic("no sample for " + t.String())
 }
 
-// inPod: a pod is the same in every version of what makes it, so that its many constants need not be
-// tried one by one.
+// inPod: pod templates are identical in every API version, so their constants are not tested
+// individually.
 func inPod(path []string) bool {
 	return strings.Contains(strings.Join(path, "."), "template.spec.")
 }
@@ -152,7 +152,7 @@ type state struct {
 	value any
 }
 
-// states are the ways in which a field says nothing. An absent one is null, which is the same.
+// states lists the ways in which a field can be unset. An absent field is equivalent to null.
 func states(value any) []state {
 	out := []state{{"absent", nil}}
 	switch value.(type) {

@@ -84,7 +84,7 @@ func set(value tree, path []string, to any) {
 
 func remove(value tree, path []string) { set(value, path, nil) }
 
-// only is the object with nothing but one field, and what it stands in.
+// only returns an object that contains just one field and its parents.
 func only(full tree, path []string) tree {
 	value := get(full, path)
 	for _, part := range slices.Backward(path) {
@@ -96,7 +96,7 @@ func only(full tree, path []string) tree {
 	return value.(tree)
 }
 
-// leaf is a value that can be known again where it stands in another version; nil for others.
+// leaf returns a value that can be recognized in another API version, or nil.
 func leaf(value any) any {
 	switch value := value.(type) {
 	case string:
@@ -109,7 +109,7 @@ func leaf(value any) any {
 	return nil
 }
 
-// hollow is an object or a list with nothing in it but such.
+// hollow reports whether an object or list contains only empty objects and lists.
 func hollow(value any) bool {
 	switch value := value.(type) {
 	case tree:
@@ -125,7 +125,7 @@ func hollow(value any) bool {
 	return false
 }
 
-// find is the path at which a value stands, "" when there is none.
+// find returns the path of a value, or "" if it is not found.
 func find(in, value any, at string) string {
 	switch in := in.(type) {
 	case tree:
@@ -148,10 +148,10 @@ func find(in, value any, at string) string {
 	return ""
 }
 
-// elsewhere stands for a value that comes from other fields of the object.
+// elsewhere is the placeholder for a value that is derived from other fields of the object.
 const elsewhere = "<other fields>"
 
-// constant is the value, or elsewhere when a text in it stands in the object too.
+// constant returns the value, or elsewhere if it contains a string that also occurs in the object.
 func constant(value any, object tree) any {
 	inner := []any{}
 	switch value := value.(type) {

@@ -16,7 +16,7 @@ func main() {
 	}
 	switch mode {
 	case "pause":
-		if len(os.Args) > 2 && os.Args[2] == "-v" { // kubeadm asks, to see that pods run
+		if len(os.Args) > 2 && os.Args[2] == "-v" { // kubeadm runs this to check that pods start
 			fmt.Println("labapp")
 			return
 		}

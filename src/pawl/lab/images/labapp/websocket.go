@@ -73,7 +73,7 @@ func writeFrame(conn net.Conn, f frame) error {
 // 1001 at a random time in the first half of the drain period, so that clients do not all reconnect
 // at once. Messages that were already sent still get a reply.
 func echo(leaving <-chan struct{}) http.Handler {
-	count("websocket_errors_total", 0) // none so far is something to compare with
+	count("websocket_errors_total", 0) // export zero as a baseline
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		token := r.Header.Get("Sec-WebSocket-Key")
 		hijacker, ok := w.(http.Hijacker)
