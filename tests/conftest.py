@@ -1,5 +1,4 @@
-"""For every test: how fast a machine draws examples says nothing about the code, and how long each
-takes is noted."""
+"""Shared pytest configuration: disables Hypothesis deadlines and records test durations."""
 
 from __future__ import annotations
 
@@ -23,19 +22,19 @@ settings.load_profile("busy machine")
 
 @pytest.fixture(autouse=True)
 def nothing_given() -> None:
-    """Forget the options of the command that an earlier test has read."""
+    """Reset the command-line options that an earlier test parsed."""
     forget()
 
 
 @pytest.fixture(scope="session")
 def anyio_backend() -> str:
-    """Run asynchronous tests as pawl runs: on asyncio."""
+    """Run asynchronous tests on asyncio, the event loop that pawl uses."""
     return "asyncio"
 
 
 @pytest.fixture(scope="session")
 def postgres() -> Iterator[Postgres]:
-    """One server for all tests that ask for it; each takes names of its own for its clusters."""
+    """Yield a PostgreSQL server shared by all tests. Each test must use unique cluster names."""
     pytest.importorskip("psycopg", reason="psycopg is missing: pip install '.[fleet]'")
     if SERVER is None:
         pytest.skip("PostgreSQL is missing: apt-get install postgresql (`make test` does it)")
@@ -45,7 +44,7 @@ def postgres() -> Iterator[Postgres]:
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
-    """Note how long it took, for the list at the end of tools/check."""
+    """Record the test's duration for the summary that tools/check prints."""
     times = os.environ.get("TEST_TIMES")
     if times and "PYTEST_XDIST_WORKER" not in os.environ:
         with open(times, "a") as file:

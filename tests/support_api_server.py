@@ -1,4 +1,4 @@
-"""One real kube-apiserver of any release over its own etcd, with every API turned on."""
+"""Runs a real kube-apiserver of any release, with a dedicated etcd and all APIs enabled."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from support_pki import Authority
 from support_ports import free_ports
 
 STARTS = 600.0
-"""Seconds; it takes five, and many times that beside labs."""
+"""Startup normally takes five seconds, but many times longer while test clusters are running."""
 ONE_MORE = {"KUBE_APISERVER_SERVE_REMOVED_APIS_FOR_ONE_RELEASE": "true"}
-"""A release then serves what it has just removed (k8s.io/apiserver, deleted_kinds.go)."""
+"""Makes a release serve the APIs that it has just removed (k8s.io/apiserver, deleted_kinds.go)."""
 
 
 @contextmanager
 def api_server(program: Path, etcd: Path, at: Path, *flags: str) -> Iterator[httpx2.Client]:
-    """Yield a client that may do everything. Logs and data lie in the directory `at`."""
+    """Start the API server and yield an admin client. Logs and data are stored in `at`."""
     client_port, peer_port, port = free_ports(3)
     authority = Authority(at)
     certificate, key = authority.issue("admin", organization="system:masters")

@@ -1,12 +1,15 @@
-"""A provider with AWS's names and no cloud: the real Terraform core plans and applies with it.
+"""A fake AWS provider that lets the real Terraform core plan and apply without a cloud account.
 
-    python support_aws.py         prints TF_REATTACH_PROVIDERS=..., and serves until it is ended
+Run `python support_aws.py` to print TF_REATTACH_PROVIDERS=... and serve until terminated.
 
-It speaks Terraform's plugin protocol 5 (tfplugin5.proto of terraform-plugin-go 0.28), of which it
-needs a dozen small messages. TYPES holds what it knows of a type: attributes, and which of them
-make it anew when they change, as the AWS provider's documentation says ("Forces new resource").
-Computed values are made up, $DRIFT (a JSON file) changes what is read, and making what $HANGS names
-never ends, what $FAILS names fails.
+The provider implements about a dozen messages of Terraform's plugin protocol 5 (tfplugin5.proto in
+terraform-plugin-go 0.28). TYPES lists each resource type's attributes and marks those that force
+replacement, following the AWS provider's documentation ("Forces new resource"). Computed values are
+random.
+
+Environment variables inject faults. $DRIFT is a JSON file that overrides attributes on read.
+Creating a resource of the type in $HANGS blocks forever, and creating one of the type in $FAILS
+fails.
 """
 
 from __future__ import annotations
@@ -30,7 +33,8 @@ LIST = ["list", "string"]
 PLUGGED = ["list", ["object", {"network_interface_id": "string"}]]
 INLINE = ["list", ["object", {"device_name": "string", "volume_size": "number"}]]
 
-# Attribute -> r(equired), o(ptional), c(omputed), f(orces a new one); and a type but string.
+# Attribute -> flags: r(equired), o(ptional), c(omputed), f(orces replacement). Attributes that are
+# not strings also give their type.
 TYPES: dict[str, dict[str, str | tuple[str, Any]]] = {
     "aws_instance": {
         "id": "c",
@@ -87,7 +91,7 @@ TYPES: dict[str, dict[str, str | tuple[str, Any]]] = {
 
 
 def message(*fields: tuple[int, Any]) -> bytes:
-    """The fields of a protobuf message; those that are empty are left out."""
+    """Encode (field number, value) pairs as a protobuf message, omitting empty values."""
     out = b""
     for number, value in fields:
         if isinstance(value, int):
@@ -107,7 +111,8 @@ def varint(value: int) -> bytes:
 
 
 def fields(data: bytes) -> dict[int, Any]:
-    """Number -> value; the last one where a field stands there twice."""
+    """Decode a protobuf message into values by field number. The last occurrence of a field
+    wins."""
     found: dict[int, Any] = {}
     at = 0
 
@@ -133,7 +138,7 @@ def fields(data: bytes) -> dict[int, Any]:
 
 
 def load(value: bytes | None) -> Any:
-    """A DynamicValue: MessagePack, or JSON."""
+    """Decode a DynamicValue, which contains either MessagePack or JSON."""
     parts = fields(value or b"")
     if 1 in parts:
         return msgspec.msgpack.decode(parts[1])
@@ -190,22 +195,23 @@ def plan(request: dict[int, Any]) -> bytes:
 
 
 def apply(request: dict[int, Any]) -> bytes:
-    kind_of, new = request[1].decode(), load(request.get(3))
-    while new is not None and os.environ.get("HANGS") == kind_of:
-        os.environ["HUNG"] = kind_of
+    resource_type, new = request[1].decode(), load(request.get(3))
+    while new is not None and os.environ.get("HANGS") == resource_type:
+        os.environ["HUNG"] = resource_type
         time.sleep(0.05)
-    if new is not None and os.environ.get("FAILS") == kind_of:
-        trouble = message((1, 1), (2, "InsufficientInstanceCapacity"))
-        return message((1, dump(load(request.get(2)))), (3, trouble), (4, True))
+    if new is not None and os.environ.get("FAILS") == resource_type:
+        diagnostic = message((1, 1), (2, "InsufficientInstanceCapacity"))
+        return message((1, dump(load(request.get(2)))), (3, diagnostic), (4, True))
     if new is not None:
         for name, value in new.items():
             if isinstance(value, msgspec.msgpack.Ext):
-                new[name] = f"{kind_of.split('_')[1][:3]}-{secrets.token_hex(6)}"
+                new[name] = f"{resource_type.split('_')[1][:3]}-{secrets.token_hex(6)}"
     return message((1, dump(new)), (4, True))
 
 
 def read(request: dict[int, Any]) -> bytes:
-    """What somebody has changed outside of Terraform: {"aws_instance": {"instance_type": "x"}}."""
+    """Return a resource's state with $DRIFT applied, e.g. {"aws_instance": {"instance_type":
+    "x"}}."""
     state = load(request.get(2))
     file = os.environ.get("DRIFT", "")
     drift = json.loads(Path(file).read_text()) if file and Path(file).exists() else {}
@@ -237,7 +243,7 @@ METHODS: dict[str, Callable[[dict[int, Any]], bytes]] = {
 def serve(
     methods: Mapping[str, Callable[[dict[int, Any]], bytes]] = METHODS,
 ) -> tuple[grpc.Server, str]:
-    """Start it on a free port of the loopback; returns the value of TF_REATTACH_PROVIDERS."""
+    """Start the provider on a free loopback port. Return the server and TF_REATTACH_PROVIDERS."""
 
     def handler(method: Callable[[dict[int, Any]], bytes]) -> grpc.RpcMethodHandler:
         return grpc.unary_unary_rpc_method_handler(lambda request, _: method(fields(request)))

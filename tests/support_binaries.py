@@ -1,4 +1,4 @@
-"""Real binaries for the conformance suites, out of the artefact cache; never fetched here."""
+"""Provides real binaries from the artifact cache to the conformance tests, without downloading."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from pawl.model.errors import PawlError
 
 
 def binaries(component: str, version: str, into: Path) -> Path:
-    """A directory with the component's binaries, or skip when the cache does not hold them."""
+    """Return a directory with the component's binaries, or skip the test if they are not cached."""
     if not (Path(os.environ.get("PAWL_CACHE", Path.home() / ".cache/pawl")) / "artifacts").is_dir():
-        pytest.skip("no artefact cache; `pawl artifact fetch` fills it")
+        pytest.skip("the artifact cache does not exist; run `pawl artifact fetch` to populate it")
     from pawl.adapters.artifacts.factory import artifact_store
     from pawl.model.settings.artifacts import LAB_ARTIFACTS
 

@@ -1,5 +1,7 @@
-"""The corpus of `tests/cases`: inputs of commands with their right answers. Its README says how to
-add one."""
+"""Loads the test cases in `tests/cases`: command inputs with their expected results.
+
+The README in that directory explains how to add a case.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ _LINE = re.compile(rf"^# ({'|'.join(_KEYS)}): (.+?)\s*$", re.MULTILINE)
 
 @dataclass(frozen=True)
 class Case:
-    """One file or folder below `tests/cases/COMMAND`."""
+    """A test case: one file or directory under `tests/cases/COMMAND`."""
 
     path: Path
 
@@ -26,19 +28,20 @@ class Case:
         return self.path.parent.name
 
     def lines(self, key: str) -> list[str]:
-        """The values of `# KEY: VALUE` in its answer, in their order."""
-        beside = self.path.with_name(self.path.name + ANSWER)
-        text = (beside if beside.exists() else self.path).read_text(encoding="utf-8")
+        """Return the values of the `# KEY: VALUE` lines in the case's expected result, in order."""
+        answer_file = self.path.with_name(self.path.name + ANSWER)
+        text = (answer_file if answer_file.exists() else self.path).read_text(encoding="utf-8")
         return [value for name, value in _LINE.findall(text) if name == key]
 
     def copied(self, to: Path) -> tuple[Path, str]:
-        """The directory to run in, and what to give the command there, of a copy below `to`."""
+        """Copy the case under `to`, and return the working directory and the command's argument."""
         if self.path.is_dir():
             return Path(shutil.copytree(self.path, to / self.path.name)), "."
         return Path(shutil.copy(self.path, to)).parent, self.path.name
 
     def after(self) -> Path:
-        """What the input must be when the command has ended: itself, unless NAME.after exists."""
+        """Return the path of the expected content after the command: NAME.after, or else the
+        input."""
         changed = self.path.with_name(self.path.name + AFTER)
         return changed if changed.exists() else self.path
 
@@ -52,6 +55,6 @@ def cases(command: str = "*") -> list[Case]:
 
 
 def content(path: Path) -> dict[str, bytes]:
-    """Every file of a case, by its place below it."""
+    """Return the content of every file in a test case, by relative path."""
     files = sorted(path.rglob("*")) if path.is_dir() else [path]
     return {str(f.relative_to(path)): f.read_bytes() for f in files if f.is_file()}

@@ -1,6 +1,6 @@
-"""Whole clusters as facts, for tests: `cluster()` is healthy, complete and consistent.
+"""Builds cluster states for tests. `cluster()` returns a healthy, complete and consistent state.
 
-Every other state is made from it by `msgspec.structs.replace` or by projecting steps with
+Derive other states from it with `msgspec.structs.replace`, or by projecting steps with
 `pawl.rules.invariants`.
 """
 
@@ -66,9 +66,9 @@ def cluster(
     control_plane_nodes: bool = False,
     kubelet: str = "",
 ) -> ClusterState:
-    """Return a healthy cluster: `etcd-N`, `cp-N`, `worker-N` and one balancer.
+    """Return a healthy cluster with hosts `etcd-N`, `cp-N` and `worker-N`, and one load balancer.
 
-    With `stacked`, etcd runs on `cp-N` and has as many members as there are control planes.
+    With `stacked`, etcd runs on `cp-N`, with one member per control plane host.
     """
     etcd_hosts = [f"cp-{i + 1}" for i in range(control_planes)]
     if not stacked:
@@ -166,7 +166,8 @@ def cluster(
 def config(
     state: ClusterState, *, policy: PolicyConfig | None = None, provider: bool = True
 ) -> Config:
-    """Return a pawl.yaml that fits `state`, with a backup directory and a machine provider."""
+    """Return a configuration that matches `state`, with a backup directory and a machine
+    provider."""
     roles: dict[str, Role] = {"etcd": "etcd", "control-plane": "control-plane", "worker": "worker"}
     return Config(
         cluster=state.cluster,

@@ -9,7 +9,7 @@ from pawl.report.lanes import BUCKETS, Slow
 from pawl.report.measured import Measured
 
 SEEN_WITHIN = 2.0
-"""Seconds from a change of etcd's leader until the prober has seen it, on a busy machine."""
+"""Maximum time for the prober to detect an etcd leader change on a heavily loaded host."""
 LOG_DELAY = 0.5
 """Seconds by which a timestamp in the load balancer's journal may differ from the event."""
 _RECOVERED = re.compile(r"Server apiservers/\S+ is UP|New worker .* forked")

@@ -1,4 +1,4 @@
-"""A fleet on disk as `pawl serve` finds it: clusters whose journals stand at any point."""
+"""Builds an on-disk fleet for `pawl serve` tests, with cluster journals in any state."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ TO = Target(kubernetes="1.37.0", etcd="3.6.14")
 
 @cache
 def made() -> Plan:
-    """The plan of a healthy cluster of the simulator."""
+    """Return the upgrade plan for a healthy simulated cluster."""
     state = cluster()
     return make_plan(state, TO, replace(config(state), policy=PolicyConfig()))
 
 
 class Site:
-    """One cluster's folder: a pawl.yaml, and a journal to write history into."""
+    """A cluster's directory, with a pawl.yaml and a journal to which tests add events."""
 
     def __init__(
         self, at: Path, name: str, policy: dict[str, object] | None = None, **sections: object
@@ -71,7 +71,7 @@ class Site:
         self.run = f"run-{name}"
 
     def of_another_pawl(self) -> Site:
-        """Let its plan be one that this pawl does not read."""
+        """Give the plan an older schema version that this version of pawl cannot read."""
         plan = replace(self.plan, schema=SCHEMA - 1)
         self.plan = replace(plan, digest=digest_of(plan))
         return self
@@ -96,8 +96,15 @@ class Site:
         ago: float = 1200.0,
         waits: bool = True,
     ) -> Site:
-        """A run that has done so many steps, and works on the next one; `by` which process, which
-        `waits` for windows."""
+        """Record a run that has completed `steps` steps and has started the next step.
+
+        Args:
+            steps: Number of completed steps.
+            alive: Whether the process that holds the lock is still running.
+            by: The lock holder. Overrides `alive`.
+            ago: Seconds since the run started.
+            waits: Whether the runner process waits for maintenance windows.
+        """
         at = time.time() - ago
         note = LockNote(
             holder=by or (holder() if alive else f"{socket.gethostname()}/earlier-boot/1/1/1"),
@@ -119,7 +126,7 @@ class Site:
         return self
 
     def says(self, why: str) -> Site:
-        """The step that runs waits, with this reason."""
+        """Record that the current step is waiting for the given reason."""
         self.journal.append(Waiting(at=time.time(), run=self.run, step="x", why=why))
         return self
 
@@ -130,7 +137,7 @@ class Site:
         return self
 
     def probed(self, failed: int = 0) -> Site:
-        """What a prober has written in the last ten minutes, with so many failures on each lane."""
+        """Write ten minutes of probe results, with `failed` failed requests in each lane."""
         folder, now = self.state / "probes", time.time()
         folder.mkdir()
         records: list[Started | Request] = [
@@ -152,7 +159,7 @@ class Site:
 
 
 def fleet_yaml(at: Path, waves: Sequence[str] = (), **page: object) -> Path:
-    """A fleet.yaml over all clusters below `at`, each wave with those whose names begin so."""
+    """Write a fleet.yaml for all clusters under `at`. Each wave selects clusters by name prefix."""
     file = at / "fleet.yaml"
     named = [{"name": wave, "clusters": [f"{wave}*"]} for wave in waves]
     file.write_text(yaml.safe_dump({"clusters": ["*/pawl.yaml"], "waves": named, "page": page}))
@@ -164,7 +171,7 @@ LEA = {"X-Forwarded-User": "lea", "X-Forwarded-Groups": "leads", "Sec-Fetch-Site
 
 
 class Launched(Launcher):
-    """Writes down what would be started."""
+    """A launcher that records the requested runs instead of starting them."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -181,13 +188,13 @@ def board_of(
     *,
     starts: bool = False,
 ) -> Board:
-    """Return the board of all clusters below `at`, for a page behind a trusted proxy."""
+    """Return the board for all clusters under `at`, with the web UI behind a trusted proxy."""
     file = fleet_yaml(at, waves, trusted_proxies=["10.0.0.5"], **ROLES, **(page or {}))
     return Board.of(load_fleet(file), starts=starts)
 
 
 def browser(board: Board, launcher: Launcher) -> httpx2.AsyncClient:
-    """Return Lea's browser, whose requests come through the trusted proxy."""
+    """Return an HTTP client that is signed in as the user "lea" through the trusted proxy."""
     proxy = httpx2.ASGITransport(application(board, launcher), client=("10.0.0.5", 1))
     return httpx2.AsyncClient(transport=proxy, base_url="https://pawl", headers=LEA)
 
@@ -196,8 +203,10 @@ def browser(board: Board, launcher: Launcher) -> httpx2.AsyncClient:
 async def deciding(
     board: Board, launcher: Launcher | None = None
 ) -> AsyncIterator[httpx2.AsyncClient]:
-    """Yield Lea's browser while the board follows its clusters and asks their campaign, and starts
-    what may begin with a `launcher`."""
+    """Yield a signed-in HTTP client while the board polls its clusters and evaluates the campaign.
+
+    If `launcher` is given, the board uses it to start the runs that are allowed to begin.
+    """
     async with browser(board, launcher or Launched()) as client, anyio.create_task_group() as group:
         group.start_soon(board.keep_looking)
         group.start_soon(board.keep_deciding, launcher)
@@ -213,8 +222,7 @@ async def asked(
     page: Mapping[str, object] | None = None,
     **answers: Answer,
 ) -> AsyncIterator[httpx2.AsyncClient]:
-    """Yield a browser behind the trusted proxy, on the page of all clusters below `at`, to which
-    their campaign has given these answers."""
+    """Yield a signed-in HTTP client for the clusters under `at`, with preset campaign decisions."""
     board = board_of(at, waves, page)
     await board.look()
     board.answers.update(answers)

@@ -1,4 +1,4 @@
-"""Small ELF files with Go build information, as the Go linker lays it out."""
+"""Builds minimal ELF files that contain Go build information in the Go linker's format."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def wrapped(text: str) -> bytes:
 
 
 def inline(go: str, text: str) -> bytes:
-    """Since Go 1.18: flag 2, then two strings with their lengths."""
+    """Encode build information for Go 1.18 and later: flag 2, then two length-prefixed strings."""
     body = wrapped(text)
     return (
         MAGIC + bytes([8, 2]) + bytes(16)
@@ -39,7 +39,10 @@ def inline(go: str, text: str) -> bytes:
 
 
 def pointed(go: str, text: str, base: int) -> bytes:
-    """Go 1.13 to 1.17: pointers to string headers; `base` is the address of the first byte."""
+    """Encode build information for Go 1.13 to 1.17, which uses pointers to string headers.
+
+    `base` is the virtual address of the first byte.
+    """
     body, at = wrapped(text), base + 64
     headers = struct.pack("<QQQQ", at, len(go), at + len(go), len(body))
     start = MAGIC + bytes([8, 0]) + struct.pack("<QQ", base + 32, base + 48)

@@ -1,4 +1,4 @@
-"""Objects with upstream's verdict whether another apiVersion changes them, and what lint says."""
+"""Compares lint findings with upstream's result for whether an API conversion changes an object."""
 
 from __future__ import annotations
 
@@ -19,21 +19,22 @@ JUDGES = {minor: Judge(shipped(), minor) for minor in MINORS}
 
 
 def judged(old: str, to: str, body: dict[str, Any]) -> LintFinding | None:
-    """The finding of an object at a minor where `to` is the best that can take its place."""
+    """Lint an object at a minor version where `to` is its best replacement API; return the
+    finding."""
     group, version, kind = old.split("/")
     row = shipped().by_api[f"{group}/{version}" if group else version, kind]
     for minor in reversed(MINORS):
         best = replacement(row, minor)
         if best and best.api == to:
             linter = Linter(JUDGES[minor])
-            whole = {"apiVersion": row.api_version, "kind": kind, **body}
-            linter.data(json.dumps(whole).encode(), "x")
+            manifest = {"apiVersion": row.api_version, "kind": kind, **body}
+            linter.data(json.dumps(manifest).encode(), "x")
             return next((f for f in linter.findings if f.rule.startswith("api-")), None)
     return None
 
 
 def verdicts(rows: Iterable[dict[str, Any]]) -> Iterator[tuple[str, str, bool, LintFinding]]:
-    """(old API, apiVersion that takes its place, whether the object is the same, its finding)."""
+    """Yield (old API, replacement apiVersion, whether the object is unchanged, lint finding)."""
     for row in rows:
         to = row["to"].rpartition("/")[0].strip("/")
         if finding := judged(row["from"], to, row["object"]):

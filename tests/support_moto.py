@@ -1,7 +1,7 @@
-"""A moto server with a cluster's groups and load balancers in it.
+"""Runs a moto server that contains a cluster's Auto Scaling groups and load balancers.
 
-It keeps books of what it is told, and does nothing that takes time: whether calls are well-formed,
-and arrive, is what it can tell.
+moto stores the requested changes but does not simulate delays. It can only verify that API calls
+are well-formed and reach the server.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ NOBODY = {
     "AWS_SECRET_ACCESS_KEY": "nothing",
     "AWS_DEFAULT_REGION": REGION,
     "AWS_EC2_METADATA_DISABLED": "true",
-    "MOTO_EC2_LOAD_DEFAULT_AMIS": "false",  # thousands, which each look at images reads again
+    "MOTO_EC2_LOAD_DEFAULT_AMIS": "false",  # every image query would read thousands of AMIs
 }
 
 GROUPS = (
@@ -33,12 +33,12 @@ GROUPS = (
     AwsGroupConfig(name="web", role="worker"),
 )
 
-# moto 5 knows no instance refresh, so there never was one.
+# moto 5 does not implement instance refreshes, so return an empty list.
 AutoScalingResponse.describe_instance_refreshes = lambda _: ActionResult({"InstanceRefreshes": []})
 
 
 class Trusting:
-    """`Records` and `Arrivals` of hosts that exist for moto alone."""
+    """A stub implementation of `Records` and `Arrivals` for hosts that exist only in moto."""
 
     def __init__(self) -> None:
         self.kept: list[tuple[str, int, str]] = []
@@ -60,7 +60,7 @@ class Trusting:
 
 @contextmanager
 def moto() -> Iterator[str]:
-    """Yield the URL of an empty server; credentials that open nothing stand in the environment."""
+    """Yield the URL of an empty moto server, with fake AWS credentials set in the environment."""
     before = dict(os.environ)
     os.environ.update(NOBODY)
     server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
@@ -68,7 +68,7 @@ def moto() -> Iterator[str]:
     host, port = server.get_host_and_port()
     url = f"http://{host}:{port}"
     try:
-        # All servers of a process keep the same books.
+        # All moto servers in a process share their state.
         httpx2.post(f"{url}/moto-api/reset", timeout=60.0).raise_for_status()
         yield url
     finally:
@@ -78,8 +78,11 @@ def moto() -> Iterator[str]:
 
 
 class Account:
-    """What Terraform would have made: groups `api` and `web`, a target group and a classic load
-    balancer before the API servers."""
+    """The AWS resources that Terraform would create for a cluster.
+
+    These are the Auto Scaling groups `api` and `web`, and a target group and a classic load
+    balancer for the API servers.
+    """
 
     def __init__(self, url: str) -> None:
         self.url = url
@@ -108,7 +111,7 @@ class Account:
         return boto3.client(service, region_name=REGION, endpoint_url=self.url)
 
     def _group(self, name: str, machine: str, subnet: str) -> None:
-        """Three machines, named as pawl knows them."""
+        """Create an Auto Scaling group of three instances, tagged with their pawl host names."""
         self.scaling.create_auto_scaling_group(
             AutoScalingGroupName=name,
             LaunchTemplate={"LaunchTemplateName": "machine", "Version": "1"},
@@ -125,5 +128,5 @@ class Account:
             )
 
     def group(self, name: str) -> dict[str, Any]:
-        told = self.scaling.describe_auto_scaling_groups(AutoScalingGroupNames=[name])
-        return dict(told["AutoScalingGroups"][0])
+        response = self.scaling.describe_auto_scaling_groups(AutoScalingGroupNames=[name])
+        return dict(response["AutoScalingGroups"][0])

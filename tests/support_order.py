@@ -1,4 +1,4 @@
-"""Whether a run went in the order of its plan, and which steps failed, by its journal."""
+"""Checks a run's journal for steps that ran out of order or failed."""
 
 from __future__ import annotations
 
@@ -9,22 +9,23 @@ from pawl.model.plan import Plan
 
 
 def out_of_order(plan: Plan, events: Iterable[AnyEvent]) -> list[str]:
-    """What one run did, or took for done, before all that the plan has before it was done."""
+    """Describe each step event that occurred before all of the step's dependencies had
+    completed."""
     after = {step.id: step.after for step in plan.steps}
     done: set[str] = set()
     found: list[str] = []
     for event in events:
         if not isinstance(event, StepStarted | EffectIntended | StepDone):
             continue
-        early = [a for a in after.get(event.step, ()) if a not in done]
-        if early:
-            what = getattr(event, "effect", type(event).__name__)
-            found.append(f"{event.step} ({what}) before {', '.join(early)}")
+        unfinished = [a for a in after.get(event.step, ()) if a not in done]
+        if unfinished:
+            action = getattr(event, "effect", type(event).__name__)
+            found.append(f"{event.step} ({action}) before {', '.join(unfinished)}")
         if isinstance(event, StepDone):
             done.add(event.step)
     return found
 
 
 def failures(events: Iterable[AnyEvent]) -> list[tuple[str, str]]:
-    """(step, why) of each time that a step failed."""
+    """Return (step ID, reason) for each step failure."""
     return [(e.step, e.why) for e in events if isinstance(e, StepFailed)]

@@ -1,5 +1,7 @@
-"""Debian packages and a repository of them, as pkgs.k8s.io has them; the programs in them are the
-stand-ins of `support_releases`."""
+"""Builds Debian packages and a repository in the layout of pkgs.k8s.io.
+
+The packages contain the fake binaries from `support_releases`.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +20,7 @@ NAMES = ("kubelet", "kubeadm", "kubectl")
 
 
 def stand_in_checksums(project: str, version: str, platform: str) -> Sums:
-    """Return the checksums that upstream would publish if it released the stand-in binaries."""
+    """Return the checksums that upstream would publish if it released the fake binaries."""
     binaries = {name: hashlib.sha256(program(name, version)).hexdigest() for name in NAMES}
     return Sums(
         project=project, version=version, platform=platform, binaries=binaries, source="test"
@@ -50,7 +52,7 @@ def tar(files: Mapping[str, bytes]) -> bytes:
 
 
 def package(data: bytes, control: str = "") -> bytes:
-    """Return a .deb of this `data.tar`, packed with xz."""
+    """Return a .deb package that contains `data` as its xz-compressed `data.tar`."""
     return ar(
         (
             ("debian-binary", b"2.0\n"),
@@ -61,8 +63,10 @@ def package(data: bytes, control: str = "") -> bytes:
 
 
 def publish_packages(place: Path, version: str, revision: str, arch: str) -> dict[str, Path]:
-    """Put the packages of a release into a repository, each below its architecture; gives them by
-    name. `index` then makes them known."""
+    """Write a release's packages to the repository's `arch` directory; return their paths by name.
+
+    Call `index` afterward to update the repository metadata.
+    """
     folder = place / arch
     folder.mkdir(parents=True, exist_ok=True)
     paths = {}
@@ -75,7 +79,7 @@ def publish_packages(place: Path, version: str, revision: str, arch: str) -> dic
 
 
 def index(place: Path) -> None:
-    """Write `Packages`, `Packages.gz` and `Release` of everything that lies in a repository."""
+    """Write the `Packages`, `Packages.gz` and `Release` files for all packages in a repository."""
     rows = []
     for path in sorted(place.glob("*/*.deb")):
         name, version, arch = path.stem.split("_")

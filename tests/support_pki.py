@@ -1,4 +1,4 @@
-"""A throw-away CA and certificates for loopback, as real programs want them."""
+"""Creates a temporary CA and loopback certificates that real binaries accept."""
 
 from __future__ import annotations
 
@@ -28,12 +28,15 @@ ssh: {key: key, known_hosts: known_hosts}
 etcd: {ca: ca.crt, cert: etcd.crt, key: etcd.key}
 api: {endpoint: "https://198.18.0.51:6443", kubeconfig: kubeconfig}
 """
-"""A pawl.yaml that names what `credentials` makes."""
+"""A pawl.yaml that refers to the files that `credentials` creates."""
 
 
 def credentials(directory: Path) -> None:
-    """The files that a pawl.yaml names, good ones: `key` and `known_hosts` of SSH, `ca.crt`,
-    `etcd.crt` and `etcd.key`, and a `kubeconfig`."""
+    """Create valid versions of the credential files that a pawl.yaml refers to.
+
+    The files are `key` and `known_hosts` for SSH, `ca.crt`, `etcd.crt`, `etcd.key` and
+    `kubeconfig`.
+    """
     for name in ("known_hosts", "kubeconfig"):
         (directory / name).touch(mode=0o600)
     (directory / "kubeconfig").write_text(KUBECONFIG)
@@ -46,7 +49,7 @@ LOOPBACK = range(1, 9)
 
 
 class Authority:
-    """Signs certificates that are good for 127.0.0.1 to 127.0.0.8, as server and as client."""
+    """A CA that signs server and client certificates for 127.0.0.1 to 127.0.0.8."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -61,7 +64,10 @@ class Authority:
     def issue(
         self, name: str, *, organization: str = "", days: int = 30, only_for: str = ""
     ) -> tuple[Path, Path]:
-        """`name.crt` and `name.key` (mode 0600), good for the name `only_for` if that is given."""
+        """Write `name.crt` and `name.key` (mode 0600), and return their paths.
+
+        If `only_for` is given, the certificate is valid only for that DNS name.
+        """
         key = ec.generate_private_key(ec.SECP256R1())
         attributes = [x509.NameAttribute(NameOID.COMMON_NAME, name)]
         if organization:
@@ -118,7 +124,8 @@ class Authority:
 
 
 class Credential:
-    """A key and a certificate that expires in `days`, of a total `lifetime`."""
+    """A private key and a certificate that expires in `days` days and is valid for `lifetime`
+    days."""
 
     def __init__(
         self, name: str, issuer: Credential | None = None, days: int = 300, lifetime: int = 365

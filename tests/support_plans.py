@@ -1,12 +1,11 @@
-"""Plans of the real Terraform core for tests/fixtures/etcd_on_aws, whole and broken in many ways.
+"""Generates safe and unsafe plans for tests/fixtures/etcd_on_aws with the real Terraform core.
+
+To regenerate the named cases in tests/cases/terraform, or all cases if none is named, run:
 
     tools/setup python sh -c "PYTHONPATH=src:tests python -m support_plans [CASE...]"
 
-writes those of tests/cases/terraform anew, all of them where none is named.
-
-Each case changes the module, or what lies around it, and asks for etcd-1 to be made anew with etcd
-3.5.4. `says` is what pawl must answer: a part of one of its sentences, "" where it lets the plan
-through.
+Each case modifies the module or its environment, and then requests the replacement of etcd-1 with
+etcd 3.5.4.
 """
 
 from __future__ import annotations
@@ -38,9 +37,17 @@ MOVED = "moved {\n  from = aws_ebs_volume.data\n  to = aws_ebs_volume.disk\n}\n"
 
 @dataclass(frozen=True)
 class Case:
-    """`edits`: what is replaced in main.tf, once it was applied; `first`: before that. `before`: a
-    command of Terraform in between; `drift`: what somebody changed behind its back; `killed`: the
-    type at which an apply that replaced etcd-1 was killed, or has `failed`."""
+    """A Terraform scenario and pawl's expected response to the resulting plan.
+
+    Attributes:
+        says: A substring of the expected error, or "" if pawl must accept the plan.
+        edits: Text replacements in main.tf after the initial apply.
+        first: Text replacements in main.tf before the initial apply.
+        before: A Terraform command to run between the initial apply and the plan.
+        drift: Attributes that were changed outside of Terraform.
+        killed: The resource type at which an earlier apply that replaced etcd-1 was killed.
+        failed: The resource type at which an earlier apply that replaced etcd-1 failed.
+    """
 
     says: str = ""
     edits: tuple[tuple[str, str], ...] = ()
@@ -81,7 +88,7 @@ ACTION = """action "aws_ec2_stop_instance" "other" {
 """
 
 CASES = {
-    # let through
+    # Plans that pawl accepts
     "one member": Case(),
     "one member back to its old version": Case(image={"etcd": OLD, "epoch": "8"}),
     "a member whose last apply failed": Case(before=("taint", MEMBER)),
@@ -103,7 +110,7 @@ CASES = {
     "a machine for which the cloud had no room": Case(failed="aws_instance"),
     "a disk that could not be attached": Case(failed="aws_volume_attachment"),
     "something new beside it": Case(edits=(('output "pawl"', ADDED + 'output "pawl"'),)),
-    # refused
+    # Plans that pawl rejects
     "such an apply, and something else": Case(
         f"{MEMBER} would not be replaced",
         killed="aws_volume_attachment",
@@ -269,7 +276,7 @@ CASES = {
 
 
 def answer(case: Case, plan: TerraformPlan) -> tuple[str, ...]:
-    """Why pawl would not apply the plan; nothing where it would."""
+    """Return pawl's reasons for rejecting the plan, or an empty tuple if pawl accepts it."""
     if case.killed and finishes(plan, "etcd-1"):
         return ()
     return problems(plan, "etcd-1", {"etcd": case.image["etcd"]})
@@ -277,13 +284,13 @@ def answer(case: Case, plan: TerraformPlan) -> tuple[str, ...]:
 
 def edited(text: str, edits: tuple[tuple[str, str], ...]) -> str:
     for old, new in edits:
-        assert old in text, f"main.tf holds no {old!r}"
+        assert old in text, f"main.tf does not contain {old!r}"
         text = text.replace(old, new)
     return text
 
 
 class Core:
-    """The real Terraform core in a copy of the module, with the provider of fixtures/."""
+    """Runs the real Terraform core on a copy of the module, with the fake AWS provider."""
 
     def __init__(self, directory: Path, reattach: str, command: tuple[str, ...] = CORE) -> None:
         self.directory, self.command = directory, command
@@ -296,15 +303,15 @@ class Core:
         }
 
     def run(self, *words: str, may_fail: bool = False) -> str:
-        done = subprocess.run(
+        result = subprocess.run(
             [*self.command, f"-chdir={self.directory}", *words],
             env=self.env,
             capture_output=True,
             text=True,
             check=False,
         )
-        assert may_fail or done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
-        return done.stdout + (done.stderr if may_fail else "")
+        assert may_fail or result.returncode == 0, f"{words}: {result.stdout}{result.stderr}"
+        return result.stdout + (result.stderr if may_fail else "")
 
     def applied(self, case: Case) -> None:
         main = self.directory / "main.tf"
@@ -313,7 +320,7 @@ class Core:
         self.run("apply", "-auto-approve", "-input=false", f"-var=etcd={OLD}")
 
     def killed(self, at: str) -> None:
-        """Replace etcd-1, and die while something of that type is made."""
+        """Start replacing etcd-1, and kill Terraform while it creates a resource of type `at`."""
         os.environ |= {"HANGS": at, "HUNG": ""}
         apply = subprocess.Popen(
             [*self.command, f"-chdir={self.directory}", "apply", "-auto-approve", "-input=false",
@@ -322,13 +329,13 @@ class Core:
         )  # fmt: skip
         while not os.environ["HUNG"]:
             time.sleep(0.05)
-        time.sleep(1)  # until the state is written
+        time.sleep(1)  # wait for Terraform to write the state
         apply.kill()
         apply.wait()
         del os.environ["HANGS"]
 
     def failed(self, at: str) -> None:
-        """Replace etcd-1, which fails when something of that type is to be made."""
+        """Start replacing etcd-1, and make the creation of a resource of type `at` fail."""
         os.environ["FAILS"] = at
         words = ("-auto-approve", "-input=false", f"-var=etcd={OLD}", f"-replace={MEMBER}")
         assert "InsufficientInstanceCapacity" in self.run("apply", *words, may_fail=True)
@@ -354,36 +361,37 @@ class Core:
 def made(
     names: tuple[str, ...] = tuple(CASES), command: tuple[str, ...] = CORE
 ) -> Iterator[tuple[str, dict[str, object]]]:
-    """Yield each case with its plan, as the core makes it now."""
+    """Yield the name of each case with a plan newly generated by the Terraform core."""
     import support_aws
 
-    with tempfile.TemporaryDirectory() as there:
-        drift = Path(there, "drift.json")
+    with tempfile.TemporaryDirectory() as temp_dir:
+        drift = Path(temp_dir, "drift.json")
         os.environ["DRIFT"] = str(drift)
         server, reattach = support_aws.serve()
         applied: dict[tuple[tuple[str, str], ...], Path] = {}
         for number, name in enumerate(names):
             case = CASES[name]
             if case.first not in applied:
-                first = applied[case.first] = Path(there, f"first{number}")
+                first = applied[case.first] = Path(temp_dir, f"first{number}")
                 shutil.copytree(MODULE, first)
                 Core(first, reattach, command).applied(case)
-            place = Path(there, f"case{number}")
-            shutil.copytree(applied[case.first], place)
+            case_dir = Path(temp_dir, f"case{number}")
+            shutil.copytree(applied[case.first], case_dir)
             if case.drift:
                 drift.write_text(json.dumps(case.drift))
-            yield name, Core(place, reattach, command).planned(case)
+            yield name, Core(case_dir, reattach, command).planned(case)
             drift.unlink(missing_ok=True)
         server.stop(None)
 
 
 def wrong(names: tuple[str, ...], command: tuple[str, ...] = CORE) -> dict[str, tuple[str, ...]]:
-    """Return the cases in which pawl answers otherwise than it must, with what it says."""
+    """Return pawl's rejection reasons for each case in which they differ from the expected
+    result."""
     found = {}
     for name, plan in made(names, command):
-        said, must = answer(CASES[name], read(json.dumps(plan))), CASES[name].says
-        if not any(must in s for s in said) if must else said:
-            found[name] = said
+        reasons, expected = answer(CASES[name], read(json.dumps(plan))), CASES[name].says
+        if not any(expected in s for s in reasons) if expected else reasons:
+            found[name] = reasons
     return found
 
 

@@ -1,8 +1,9 @@
-"""Ports of the loopback for programs that a test starts, and that bind them a moment later.
+"""Reserves loopback ports for processes that a test starts and that bind their ports later.
 
-One that the kernel has chosen is free again until then, and the next connection of any test may get
-it. So they come from below the kernel's own range (32768 and up, ip-sysctl), and a name in the
-abstract namespace of sockets keeps each for this process.
+A port chosen by the kernel would be free until the process binds it, so another test's outgoing
+connection could take it. This module therefore picks ports below the kernel's ephemeral range
+(32768 and up, see ip-sysctl), and reserves each port for this process by binding an abstract Unix
+socket.
 """
 
 from __future__ import annotations
@@ -16,15 +17,15 @@ _KEPT: list[socket.socket] = []
 
 
 def free_port() -> int:
-    """Return a port on which nobody listens, and that no other test gets."""
+    """Reserve and return an unused port that no other test will receive."""
     for port in random.SystemRandom().sample(PORTS, 1000):
-        name = socket.socket(socket.AF_UNIX)
-        with suppress(OSError), socket.socket() as tried:
-            name.bind(f"\0pawl-test-port-{port}")
-            tried.bind(("127.0.0.1", port))
-            _KEPT.append(name)
+        reservation = socket.socket(socket.AF_UNIX)
+        with suppress(OSError), socket.socket() as probe:
+            reservation.bind(f"\0pawl-test-port-{port}")
+            probe.bind(("127.0.0.1", port))
+            _KEPT.append(reservation)
             return port
-        name.close()
+        reservation.close()
     raise OSError(f"no free port among {PORTS}")
 
 

@@ -1,4 +1,4 @@
-"""A PostgreSQL server of its own for tests and measurements, on loopback."""
+"""Runs a dedicated PostgreSQL server on loopback for tests and benchmarks."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ from pawl.ports.journal import Journal
 from support_ports import free_port
 
 SERVER = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), default=None)
-"""Where Debian keeps it; None where it is not installed."""
+"""Path of Debian's PostgreSQL server binary, or None if PostgreSQL is not installed."""
 
 
 class Postgres:
-    """Its data lie in a directory of its own, until `remove`.
+    """A PostgreSQL server that stores its data in a temporary directory until `remove` is called.
 
-    It refuses to run as root, so there it runs as Debian's user `postgres`."""
+    PostgreSQL refuses to run as root, so under root the server runs as Debian's `postgres` user.
+    """
 
     def __init__(self) -> None:
         self._user = "postgres" if os.getuid() == 0 else None
@@ -33,12 +34,12 @@ class Postgres:
         self.start()
 
     def start(self) -> None:
-        """Return when it answers."""
+        """Start the server and wait until it accepts connections."""
         options = f"-p {self.port} -h 127.0.0.1 -k '' -F"  # -F: without fsync
         self._run("pg_ctl", "start", "--wait", "--silent", "--log=log", "--options", options)
 
     def kill(self) -> None:
-        """End it at once, as a power cut does."""
+        """Stop the server immediately, simulating a power failure."""
         pid = int((self.directory / "data/postmaster.pid").read_text().split()[0])
         os.kill(pid, signal.SIGQUIT)
         while Path(f"/proc/{pid}").exists():
@@ -61,7 +62,7 @@ class Postgres:
 
 
 def journal_in(server: Postgres, cluster: str) -> Journal:
-    """The journal of a cluster, over a connection of its own."""
+    """Return a cluster's journal, using a new database connection."""
     from pawl.adapters.store.postgres import Database
     from pawl.adapters.store.postgres_journal import PostgresJournal
 

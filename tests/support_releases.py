@@ -1,7 +1,7 @@
-"""Stand-ins for what lies behind artefact sources: programs, a release place, the go command.
+"""Fake artifact sources for tests: binaries, a release download server and the go command.
 
-They are small real things (shell scripts, an HTTP server on loopback), not patches, so that the
-sources under test run their whole way.
+The fakes are real shell scripts and a real HTTP server on loopback rather than mocks, so the code
+under test runs end to end.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from support_go_programs import elf, inline
 
 
 def program(name: str, version: str) -> bytes:
-    """Return a file whose build information names this release; it does not run."""
+    """Return a non-runnable ELF binary whose Go build information reports the given version."""
     package = GO_PACKAGES[name]
     module = package.partition("/cmd/")[0]
     return elf(inline("go1.26.5", f"path\t{package}\nmod\t{module}\tv{version}\th1:x=\n"))
@@ -40,7 +40,7 @@ def write_programs(directory: Path, names: Iterable[str], version: str) -> dict[
 
 
 def write_sums(directory: Path) -> None:
-    """SHA256SUMS of everything in a directory, as its owner would write it."""
+    """Write a SHA256SUMS file that covers all files in a directory."""
     lines = [
         f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n"
         for path in sorted(directory.iterdir())
@@ -50,7 +50,7 @@ def write_sums(directory: Path) -> None:
 
 
 class Quiet(http.server.BaseHTTPRequestHandler):
-    """Answers without a word of it on standard error."""
+    """An HTTP request handler that does not log requests to standard error."""
 
     def log_message(self, format: str, *args: Any) -> None:
         return
@@ -62,7 +62,7 @@ class _Files(Quiet, http.server.SimpleHTTPRequestHandler):
 
 @contextmanager
 def serving(handler: Callable[..., http.server.BaseHTTPRequestHandler]) -> Iterator[str]:
-    """Serve HTTP on loopback; gives the address."""
+    """Serve HTTP on loopback and yield the server's URL."""
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05})
     thread.start()
@@ -76,13 +76,13 @@ def serving(handler: Callable[..., http.server.BaseHTTPRequestHandler]) -> Itera
 
 @contextmanager
 def release_place(directory: Path) -> Iterator[str]:
-    """Serve `directory` over HTTP on loopback; gives the address."""
+    """Serve `directory` over HTTP on loopback and yield the server's URL."""
     with serving(partial(_Files, directory=str(directory))) as address:
         yield address
 
 
 def closed_port() -> str:
-    """Return an address on loopback where nobody listens."""
+    """Return a loopback URL that refuses connections."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return f"http://127.0.0.1:{probe.getsockname()[1]}"
@@ -90,7 +90,7 @@ def closed_port() -> str:
 
 @contextmanager
 def silent_port() -> Iterator[str]:
-    """Yield an address that accepts connections and never answers."""
+    """Yield a loopback URL that accepts connections but never responds."""
     with socket.socket() as listener:
         listener.bind(("127.0.0.1", 0))
         listener.listen(16)
@@ -100,7 +100,7 @@ def silent_port() -> Iterator[str]:
 def publish_kubernetes(
     place: Path, version: str, names: Iterable[str], platform: tuple[str, str]
 ) -> Sums:
-    """Lay out binaries as the Kubernetes release place does; gives their checksums."""
+    """Write binaries in the layout of the Kubernetes download site, and return their checksums."""
     folder = place / f"v{version}" / "bin" / platform[0] / platform[1]
     return Sums(
         project="kubernetes",
@@ -115,8 +115,10 @@ def publish_kubernetes(
 
 
 def publish_archive(place: Path, project: str, version: str, platform: tuple[str, str]) -> Sums:
-    """Lay out the one archive of a release as its project does ("etcd", or the server archive of
-    "kubernetes"); gives its checksum."""
+    """Write a release archive in its project's upstream layout, and return its checksum.
+
+    `project` is "etcd", or "kubernetes" for the Kubernetes server archive.
+    """
     target = "-".join(platform)
     folder, name = f"etcd-v{version}-{target}", f"etcd-v{version}-{target}.tar.gz"
     if project == "kubernetes":
@@ -182,10 +184,10 @@ def write_go(
     go_version: str = "go1.99.0",
     settings: Mapping[str, str] | None = None,
 ) -> Path:
-    """Write a go command that "builds" programs of one upstream version.
+    """Write a fake go command that "builds" the binaries of one upstream version.
 
-    `settings` replaces files: "gosumdb", "goversion", "list-error" (what `go list` prints before it
-    fails), "go.mod".
+    `settings` overrides the files that control the command: "gosumdb", "goversion", "go.mod" and
+    "list-error" (the text that `go list` prints before it fails).
     """
     names = ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet"]
     names += ["kube-proxy", "kubectl", "kubeadm", "etcd", "etcdctl", "etcdutl"]

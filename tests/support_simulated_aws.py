@@ -1,9 +1,9 @@
-"""AWS as pawl meets it, in virtual time: what takes minutes, is late, held up or refused.
+"""Simulates the AWS APIs in virtual time, including delays, eventual consistency and throttling.
 
-It answers the calls of pawl's own adapters, so that a whole run goes through them. A target gets
-new connections for minutes after it was deregistered, and none for minutes after it was registered;
-what was just changed is not seen yet; an instance is pending before it runs, and a hook may hold
-it.
+The simulator handles the calls of pawl's real AWS adapters, so that a complete run exercises them.
+A target keeps receiving new connections for minutes after deregistration, and receives none for
+minutes after registration. Changes are not visible immediately. An instance is pending before it
+runs, and a lifecycle hook can delay it further.
 """
 
 from __future__ import annotations
@@ -36,13 +36,14 @@ from pawl.simulator.world import Entry, World
 
 CALL = 0.1
 LATE = 2.0
-"""Seconds until a change shows in what AWS answers."""
+"""Seconds until a change is visible in AWS API responses."""
 STILL_SENDS = 170.0
-"""Seconds in which a deregistered target gets new connections; 120 to 300 in the field."""
+"""Seconds for which a deregistered target still receives new connections; 120 to 300 in
+practice."""
 REGISTERS = 200.0
-"""Seconds until a registered target gets the first; 180 to 300 in the field."""
+"""Seconds until a registered target receives its first connection; 180 to 300 in practice."""
 DELAY = 300.0
-"""deregistration_delay.timeout_seconds: so long a target is `draining`."""
+"""Seconds for which a target stays in `draining` (deregistration_delay.timeout_seconds)."""
 LAUNCH, BOOT, ENDS = 10.0, 30.0, 20.0
 ARN = "arn:aws:elasticloadbalancing:eu-central-1:1:targetgroup/api/1"
 Answer = dict[str, Any]
@@ -52,7 +53,8 @@ Answer = dict[str, Any]
 class Target:
     state: str = "healthy"
     turn: int = 0
-    """Of orders: what an older one would still bring about is void."""
+    """Counts (de)registration requests, so that the delayed effects of older requests are
+    ignored."""
 
 
 @dataclass
@@ -62,50 +64,52 @@ class SimGroup:
     least: int
     most: int
     lifecycles: dict[str, str]
-    """By the name of the machine's host."""
+    """The lifecycle state of each instance, by host name."""
     tags: dict[str, str] = field(default_factory=dict)
     born: set[str] = field(default_factory=set)
-    """Keys of the tags that new machines get."""
+    """Keys of the tags that are propagated to new instances."""
     suspended: set[str] = field(default_factory=set)
     targets: tuple[str, ...] = ()
-    """Target groups that it registers new machines with."""
+    """The target groups with which the group registers new instances."""
     checked: str = "EC2"
-    """Whose checks count: by "ELB" it ends a machine that the balancer sends nothing to."""
+    """The health check type. With "ELB", the group terminates instances that receive no traffic."""
     hook: float = 0.0
-    """Seconds for which a lifecycle hook holds each new machine."""
+    """Seconds for which a lifecycle hook delays each new instance."""
     refresh: str = "Successful"
-    """The state of its last instance refresh."""
+    """The status of the group's most recent instance refresh."""
 
 
 class SimAws:
-    """`pawl.adapters.aws.api.Aws`. `refuses` is the share of calls that AWS does not take at once;
-    `calls` are all that were made."""
+    """A simulated backend for `pawl.adapters.aws.api.Aws`.
+
+    `refuses` is the fraction of calls that are throttled. `calls` records every call.
+    """
 
     def __init__(self, world: World, *, refuses: float = 0.0) -> None:
         self.world = world
         self.refuses = refuses
         self.calls: list[tuple[str, str]] = []
         self.keeps_clients = False
-        """Whether the balancer's connections bear the addresses of their clients."""
+        """Whether the load balancer preserves client IP addresses."""
         self.tags: dict[str, dict[str, str]] = {}
-        """Of instances, by the name of their host."""
+        """Instance tags, by host name."""
         self.targets = {name: Target() for name in world.balancer}
         self.groups: dict[str, SimGroup] = {}
         for role, name in (("control-plane", "api"), ("worker", "web")):
-            there = {n: "InService" for n, h in world.hosts.items() if role in h.roles}
-            for host in there:
-                ran = world.hosts[host].current
-                version = ran.get("kube-apiserver") or ran["kubelet"]
+            lifecycles = {n: "InService" for n, h in world.hosts.items() if role in h.roles}
+            for host in lifecycles:
+                running_versions = world.hosts[host].current
+                version = running_versions.get("kube-apiserver") or running_versions["kubelet"]
                 self.tags[host] = {groups.NAME: host, groups.VERSION: version}
-            size = len(there)
-            self.groups[name] = SimGroup(role, size, size, size + 1, there)
+            size = len(lifecycles)
+            self.groups[name] = SimGroup(role, size, size, size + 1, lifecycles)
         self.groups["api"].targets = (ARN,)
         self._random = random.Random(1)
         self._before: list[tuple[float, Answer]] = []
-        """What AWS still answers, and until when."""
+        """Stale group descriptions that AWS still returns, each with its expiry time."""
 
     def of(self, process: PawlProcess) -> _Caller:
-        """Return the API as one pawl process calls it."""
+        """Return an AWS API client for one pawl process."""
         return _Caller(self, process)
 
     def answer(self, service: str, operation: str, arguments: Answer) -> Answer:
@@ -139,8 +143,8 @@ class SimAws:
 
     def _describe_target_health(self, TargetGroupArn: str) -> Answer:
         def state(name: str, target: Target) -> str:
-            well = target.state != "healthy" or self.world.api_ready(name)
-            return target.state if well else "unhealthy"
+            is_consistent = target.state != "healthy" or self.world.api_ready(name)
+            return target.state if is_consistent else "unhealthy"
 
         return {
             "TargetHealthDescriptions": [
@@ -197,7 +201,7 @@ class SimAws:
     # -- machines --------------------------------------------------------------------------------
 
     def _describe_instances(self, Filters: list[Answer]) -> Answer:
-        wanted = {f["Name"]: set(f["Values"]) for f in Filters}
+        filters = {f["Name"]: set(f["Values"]) for f in Filters}
         found = [
             {
                 "InstanceId": _id(name),
@@ -206,8 +210,8 @@ class SimAws:
                 "Tags": _listed(self.tags.get(name, {})),
             }
             for name, host in self.world.hosts.items()
-            if _id(name) in wanted.get("instance-id", {_id(name)})
-            and host.address in wanted.get("private-ip-address", {host.address})
+            if _id(name) in filters.get("instance-id", {_id(name)})
+            and host.address in filters.get("private-ip-address", {host.address})
         ]
         return {"Reservations": [{"Instances": found}]}
 
@@ -234,8 +238,8 @@ class SimAws:
 
     def _describe_auto_scaling_groups(self, AutoScalingGroupNames: list[str]) -> Answer:
         self._before = [b for b in self._before if b[0] > self.world.now]
-        told = self._before[0][1] if self._before else self._groups_now()
-        return {"AutoScalingGroups": [told[n] for n in AutoScalingGroupNames if n in told]}
+        visible = self._before[0][1] if self._before else self._groups_now()
+        return {"AutoScalingGroups": [visible[n] for n in AutoScalingGroupNames if n in visible]}
 
     def _describe_instance_refreshes(self, AutoScalingGroupName: str) -> Answer:
         return {"InstanceRefreshes": [{"Status": self.groups[AutoScalingGroupName].refresh}]}
@@ -272,14 +276,17 @@ class SimAws:
     ) -> Answer:
         group = self.groups[AutoScalingGroupName]
         if DesiredCapacity > group.most:
-            said = f"New SetDesiredCapacity value {DesiredCapacity} is above max value {group.most}"
-            raise failure("autoscaling", "set_desired_capacity", "ValidationError", said)
+            message = (
+                f"New SetDesiredCapacity value {DesiredCapacity} is above max value {group.most}"
+            )
+            raise failure("autoscaling", "set_desired_capacity", "ValidationError", message)
         group.desired = DesiredCapacity
         self.world.later(LAUNCH, lambda: self._launch(AutoScalingGroupName))
         return {}
 
     def _launch(self, group_name: str) -> None:
-        """Make a machine if the group lacks one, from the tags that it is born with."""
+        """Launch an instance with the propagated tags if the group is below its desired
+        capacity."""
         group = self.groups[group_name]
         if sum(s.startswith(("Pending", "InService")) for s in group.lifecycles.values()) >= (
             group.desired
@@ -325,13 +332,13 @@ class SimAws:
         if group.lifecycles[name].startswith("Terminat"):
             return {}
         if group.desired <= group.least:
-            said = "Terminating instance without replacement will violate group's min size"
+            message = "Terminating instance without replacement will violate group's min size"
             operation = "terminate_instance_in_auto_scaling_group"
-            raise failure("autoscaling", operation, "ValidationError", said)
+            raise failure("autoscaling", operation, "ValidationError", message)
         group.desired -= 1
         group.lifecycles[name] = "Terminating"
-        for unit, it in self.world.hosts[name].units.items():
-            if it.up and unit == "kube-apiserver":
+        for unit, service in self.world.hosts[name].units.items():
+            if service.up and unit == "kube-apiserver":
                 self.world.violations.append(f"machine {name} was ended with {unit} running")
         self.world.power_off(name)
         self.world.later(ENDS, lambda: self._gone(group, name))
@@ -355,7 +362,7 @@ class _Caller:
 
 
 class SimArrivals:
-    """`Arrivals`: new machines, and whether their host keys are known."""
+    """A simulated `Arrivals` that tracks whether the SSH host keys of new machines are known."""
 
     def __init__(self, process: PawlProcess) -> None:
         self._process = process
@@ -371,7 +378,7 @@ class SimArrivals:
 
 
 class AwsObserver(SimObserver):
-    """Reads balancer and machines through the adapters."""
+    """An observer that reads the load balancer and the machines through the real AWS adapters."""
 
     def __init__(self, process: PawlProcess, balancer: AwsBalancer, inventory: Inventory) -> None:
         super().__init__(process)
@@ -402,7 +409,7 @@ class AwsObserver(SimObserver):
             balancer = await self._balancer.members()
         except PawlError as error:
             unread.append(Unread(source="load balancer", why=str(error)))
-        there = {h.name for h in self._inventory.all()}  # a machine that ends is not looked at
+        there = {h.name for h in self._inventory.all()}  # excludes terminating machines
         return msgspec.structs.replace(
             state,
             balancer=balancer,
@@ -415,7 +422,7 @@ class AwsObserver(SimObserver):
 
 
 class AwsCluster(SimCluster):
-    """A simulated cluster on AWS: API servers and workers in groups, a network load balancer."""
+    """A simulated AWS cluster with Auto Scaling groups for API servers and workers, and an NLB."""
 
     def __init__(self, *, refuses: float = 0.0, **more: Any) -> None:
         super().__init__(**more)
@@ -448,7 +455,7 @@ class AwsCluster(SimCluster):
 
 
 def _is_there(unread: Unread, hosts: set[str]) -> bool:
-    """Whether a silent source is not one on a machine that is gone."""
+    """Return False if the unavailable data source is on a machine that no longer exists."""
     on = unread.source.split()[-1]
     return on in hosts or not unread.source.startswith(("host ", "kube-apiserver on "))
 

@@ -1,4 +1,4 @@
-"""The lab's Terraform module over pretended machines, planned and applied by the real core."""
+"""Plans and applies the lab's Terraform module with the real Terraform core and fake machines."""
 
 from __future__ import annotations
 
@@ -22,8 +22,10 @@ MEMBERS = {"etcd-1": "198.18.0.11", "etcd-2": "198.18.0.12", "etcd-3": "198.18.0
 
 
 class Rig:
-    """A root module in `place`, and what it asked the pretended lab for. `more` stands in pawl's
-    environment."""
+    """A Terraform root module in `place`, with a log of its requests to the fake lab.
+
+    `more` contains additional environment variables for pawl.
+    """
 
     def __init__(self, place: Path, command: tuple[str, ...] = CORE, **more: str) -> None:
         self.place, self._more = place, more
@@ -40,7 +42,7 @@ class Rig:
             "PAWL": str(lab),
             "PRETENDED": str(self.place),
             "TMPDIR": str(self.place),
-            "TF_CLI_ARGS_plan": "-destroy",  # never handed on
+            "TF_CLI_ARGS_plan": "-destroy",  # pawl must not pass this to Terraform
             **self._more,
         }
 
@@ -51,7 +53,8 @@ class Rig:
         return TerraformMachines(self.terraform())
 
     def raised(self, etcd: str) -> None:
-        """Apply the module once: three members with that version."""
+        """Apply the module for the first time, creating three members with the given etcd
+        version."""
         shutil.copytree(LAB, self.module)
         self.want(etcd)
 
@@ -65,12 +68,12 @@ class Rig:
         self.done(forget=True)
 
     def want(self, etcd: str) -> None:
-        """Write the one file that a pull request changes."""
+        """Set the desired etcd version in the variables file, as a pull request would."""
         values = {"lab": "none", "members": MEMBERS, "etcd": etcd}
         (self.module / "versions.auto.tfvars.json").write_text(json.dumps(values))
 
     def done(self, *, forget: bool = False) -> list[str]:
-        """What was done to machines: "replace etcd-1 3.6.14 7"."""
+        """Return the operations performed on machines, such as "replace etcd-1 3.6.14 7"."""
         file = self.place / "done"
         lines = file.read_text().splitlines() if file.exists() else []
         if forget:

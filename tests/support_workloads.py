@@ -78,30 +78,31 @@ def serve(monkeypatch: pytest.MonkeyPatch, facts: Workloads) -> None:
 def cluster_of(manifests: str) -> Workloads:
     """Return a cluster in which the workloads of the manifests are running."""
     facts = gathered(manifests)
-    there = [p for p in facts.pods if p.node or p.uid]
-    alone = [p for p in facts.pods if not (p.node or p.uid)]
-    have = {p.owner for p in facts.pods}
-    without = [
+    existing_pods = [p for p in facts.pods if p.node or p.uid]
+    standalone_pods = [p for p in facts.pods if not (p.node or p.uid)]
+    owners = {p.owner for p in facts.pods}
+    podless_controllers = [
         c
         for c in facts.controllers
-        if c.key not in have and c.kind != "CronJob" and not c.suspended
+        if c.key not in owners and c.kind != "CronJob" and not c.suspended
     ]
-    asking = [(c.shape, max(1, c.replicas)) for c in without]
-    nodes = facts.nodes or nodes_for([*asking, *((p.shape, 1) for p in alone)])
+    demands = [(c.shape, max(1, c.replicas)) for c in podless_controllers]
+    nodes = facts.nodes or nodes_for([*demands, *((p.shape, 1) for p in standalone_pods)])
     turn = itertools.count()
-    made = {c.key: _pods(c, nodes, turn) for c in without}
+    generated_pods = {c.key: _pods(c, nodes, turn) for c in podless_controllers}
     running = [
         replace(p, node=node.name, ready=True, phase="Running")
-        for p in alone
+        for p in standalone_pods
         for node in _places(p.shape, 1, nodes, turn)
     ]
-    claims = _claims(facts, without, made, alone)
+    claims = _claims(facts, podless_controllers, generated_pods, standalone_pods)
     return replace(
         facts,
         nodes=nodes,
-        pods=(*there, *running, *itertools.chain.from_iterable(made.values())),
+        pods=(*existing_pods, *running, *itertools.chain.from_iterable(generated_pods.values())),
         controllers=tuple(
-            replace(c, replicas=len(made[c.key])) if c.key in made else c for c in facts.controllers
+            replace(c, replicas=len(generated_pods[c.key])) if c.key in generated_pods else c
+            for c in facts.controllers
         ),
         claims=claims,
     )
@@ -113,9 +114,9 @@ def _claims(
     made: Mapping[str, Sequence[Pod]],
     alone: Iterable[Pod],
 ) -> tuple[Claim, ...]:
-    """Return the volume claims with those of the added pods.
+    """Return the existing volume claims plus the claims of the generated pods.
 
-    A claim that no file holds and no template makes is taken to exist.
+    A claim that is defined neither in a manifest nor by a template is assumed to exist.
     """
     claims = {c.key: c for c in facts.claims}
     for c in controllers:
@@ -142,7 +143,7 @@ def _pods(c: Controller, nodes: Sequence[Node], turn: Iterator[int]) -> list[Pod
 
 
 def _places(shape: Shape, count: int, nodes: Sequence[Node], turn: Iterator[int]) -> list[Node]:
-    """Return nodes in turn, those that admit the pods if there are any."""
+    """Pick `count` nodes round-robin, preferring nodes on which the pods can be scheduled."""
     fitting = [n for n in nodes if not admits(n, shape)] or nodes
     return [fitting[next(turn) % len(fitting)] for _ in range(count)]
 
@@ -166,7 +167,7 @@ def _pod(c: Controller, i: int, node: Node) -> Pod:
 
 
 def nodes_for(asking: Sequence[Asking]) -> tuple[Node, ...]:
-    """Return nodes that admit all these pods, except for demands that no node can meet."""
+    """Return nodes that can run all the given pods, except for unsatisfiable constraints."""
     plain = Node(name="", labels={**SYSTEM, **_common(asking)})
     pools: dict[tuple[tuple[str, str], ...], int] = defaultdict(int, {(): LEAST})
     for shape, count in asking:
@@ -185,12 +186,12 @@ def nodes_for(asking: Sequence[Asking]) -> tuple[Node, ...]:
 
 
 def _common(asking: Sequence[Asking]) -> dict[str, str]:
-    """Return one shared domain for pods that want to be near others."""
+    """Return node labels that put all nodes in one topology domain for each pod affinity term."""
     return {t.key: "assumed" for shape, _ in asking for t in shape.affinity}
 
 
 def _large(node: Node, asking: Sequence[Asking]) -> Node:
-    """Return the node with room for all pods twice, for when each has its successor beside it."""
+    """Return the node with capacity for every pod twice, so that replacements can run alongside."""
     extended: dict[str, int] = defaultdict(int)
     for shape, count in asking:
         for name, amount in shape.extended:
@@ -206,19 +207,19 @@ def _large(node: Node, asking: Sequence[Asking]) -> Node:
 
 
 def _labels(plain: Node, shape: Shape) -> dict[str, str]:
-    """Return the labels that a plain node needs to admit the pod; {} if none would help."""
+    """Return the labels that a default node needs to run the pod, or {} if no labels would help."""
     if not admits(plain, shape):
         return {}
     chosen = dict(shape.node_selector)
     for expressions in [t.expressions for t in shape.node_terms] or [()]:
-        wanted = {**dict(_given(expressions)), **chosen}
-        if not admits(replace(plain, labels={**plain.labels, **wanted}), shape):
-            return wanted
+        required = {**dict(_given(expressions)), **chosen}
+        if not admits(replace(plain, labels={**plain.labels, **required}), shape):
+            return required
     return {}
 
 
 def _given(expressions: Sequence[Requirement]) -> Iterator[tuple[str, str]]:
-    """Yield a label for each requirement that asks for one."""
+    """Yield a matching label for each node selector requirement that needs one."""
     for e in expressions:
         if e.operator == "Exists":
             yield e.key, "true"

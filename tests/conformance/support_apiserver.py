@@ -1,4 +1,4 @@
-"""A real kube-apiserver on a real etcd, which nothing else of a cluster stands beside."""
+"""Runs a real kube-apiserver and a real etcd, without any other cluster components."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from support_versions import OLD
 
 
 class Api:
-    """`etcd` is its address without TLS, and `etcd_port` the port for clients with certificates."""
+    """Connection details of the API server and its etcd.
+
+    `etcd` is etcd's URL without TLS. `etcd_port` is the port for clients that use certificates.
+    """
 
     def __init__(self, port: int, kubeconfig: Path, crt: Path, etcd: str, etcd_port: int) -> None:
         self.port = port
@@ -32,7 +35,7 @@ class Api:
 
 @contextmanager
 def api_server(d: Path) -> Iterator[Api]:
-    """An etcd and an API server with their files in a directory, until the end of the block."""
+    """Run etcd and an API server until the context exits, with their files in the directory `d`."""
     etcd = binaries("etcd", "3.5.33", d / "bin") / "etcd"
     server = binaries("kube-apiserver", OLD, d / "bin") / "kube-apiserver"
     authority = Authority(d)

@@ -1,4 +1,4 @@
-"""A real HAProxy before one answering API server, its socket reached over a real sshd."""
+"""Runs a real HAProxy in front of a stub API server, with its admin socket behind a real sshd."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ backend apiservers  # the API servers
 
 
 class Rig:
-    """HAProxy and one answering API server at 127.0.0.2; 127.0.0.3 is down."""
+    """HAProxy with two backends: 127.0.0.2 is a healthy API server and 127.0.0.3 is down."""
 
     def __init__(self, directory: Path, connections: Connections, front: int, port: int) -> None:
         self.directory = directory
@@ -61,7 +61,7 @@ class Rig:
         self.balancer = self._balancer(self.guard)
 
     def on(self, guard: type[SshHosts]) -> HaproxyBalancer:
-        """Return the balancer over a guard of another kind."""
+        """Return a load balancer adapter that uses the given `SshHosts` subclass."""
         return self._balancer(self._guard(guard))
 
     def _guard(self, kind: type[SshHosts]) -> SshHosts:
@@ -78,18 +78,18 @@ class Rig:
 async def running(
     server: SshConfig, tmp_path: Path, balance: str = "balance roundrobin"
 ) -> AsyncIterator[Rig]:
-    """Yield HAProxy, which runs until the context is left; `server` is how its host is reached."""
+    """Run HAProxy until the context exits. `server` is the SSH configuration for its host."""
     authority = Authority(tmp_path)
     crt, key = authority.issue("kube-apiserver")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(crt, key)
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.suppress(ConnectionError):  # HAProxy resets the connection of its check
+        with contextlib.suppress(ConnectionError):  # HAProxy resets health check connections
             await reader.readline()
             writer.write(b"HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok")
             await writer.drain()
-            await reader.read()  # stay open until the client goes
+            await reader.read()  # stay open until the client disconnects
         writer.close()
 
     api = await asyncio.start_server(answer, "127.0.0.2", 0, ssl=context)

@@ -1,4 +1,4 @@
-"""An API server's TLS front on loopback: answers by path, remembers what it was asked."""
+"""A fake API server that serves TLS on loopback, responds by path and records its requests."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ import yaml
 from support_pki import Authority
 
 Answer = tuple[int, object]
-"""Status, and a body: bytes as they are, anything else as JSON; None: never answer."""
+"""An HTTP status and body. Bytes are sent as is, None never responds, and other values are JSON."""
 TCP_REPAIR = 19
-"""Of linux/tcp.h: such a socket is closed without a packet."""
+"""Socket option from linux/tcp.h. A socket in repair mode closes without sending a packet."""
 
 
 @dataclass(frozen=True)
@@ -34,13 +34,14 @@ class Asked:
 
 @dataclass
 class FakeApi:
-    """`routes`: a path to its answer, or to what makes one of the request. 404 for others."""
+    """A fake API server. `routes` maps each path to a response or a handler; other paths get
+    404."""
 
     routes: dict[str, Answer | Callable[[Asked], Answer]]
     asked: list[Asked] = field(default_factory=list)
     port: int = 0
     unanswered: dict[str, asyncio.StreamWriter] = field(default_factory=dict)
-    """By path, the last connection whose request gets no answer."""
+    """The most recent connection that is still waiting for a response, by path."""
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         address = str(writer.get_extra_info("sockname")[0])
@@ -54,11 +55,11 @@ class FakeApi:
                 headers = dict(lines)
                 await reader.readexactly(int(headers.get("content-length", 0)))
                 path, _, query = target.partition("?")
-                asked = Asked(path, dict(parse_qsl(query)), headers, address, tuple(lines))
-                self.asked.append(asked)
+                request = Asked(path, dict(parse_qsl(query)), headers, address, tuple(lines))
+                self.asked.append(request)
                 found = self.routes.get(f"{address}{path}") or self.routes.get(path)
                 status, body = (
-                    found(asked)
+                    found(request)
                     if callable(found)
                     else found or (404, {"kind": "Status", "message": "not found", "code": 404})
                 )
@@ -76,8 +77,11 @@ class FakeApi:
             writer.close()
 
     def forget(self, path: str) -> None:
-        """Drop the connection that waits at a path without telling the client, as when an address
-        has moved to another machine. Raises `PermissionError` for who is not root."""
+        """Silently drop the connection that is waiting on `path`, as if the IP address had moved.
+
+        Raises:
+            PermissionError: The process is not running as root.
+        """
         writer = self.unanswered.pop(path)
         writer.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, TCP_REPAIR, 1)
         writer.transport.abort()
@@ -95,8 +99,11 @@ async def fake_api(
     user: dict[str, Any] | None = None,
     **of_cluster: str,
 ) -> AsyncIterator[tuple[FakeApi, Path]]:
-    """The front at 127.0.0.1 and 127.0.0.2 (one port), and a kubeconfig for it, with more fields of
-    its user and cluster. `only_for`: the one name in its certificate."""
+    """Serve the fake API on 127.0.0.1 and 127.0.0.2 (same port), and yield it with a kubeconfig.
+
+    `user` and `of_cluster` set the kubeconfig's user and cluster fields. If `only_for` is given,
+    the server certificate is valid only for that name.
+    """
     authority = Authority(directory)
     crt, key = authority.issue("api", only_for=only_for)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -1,10 +1,13 @@
-"""A kubelet and a container runtime as far as pawl asks them: a static pod runs while its manifest
-lies in the kubelet's directory, and an image holds a program that names its tag. Beside it in
-kube-system is somebody else's pod, whose container has the same name.
+"""A fake kubelet and container runtime that implement only the commands that pawl uses.
 
-Beside `crictl` a test may write "build", of which the images there are from then on, and "removed",
-after which they are gone until somebody pulls them. If "images" exists, it lists the only images
-that the host has."""
+A static pod runs while its manifest is in the kubelet's manifest directory. Each image contains a
+binary that prints the image's tag. kube-system also contains an unrelated pod with the same
+container name.
+
+Tests control the fake with files next to `crictl`. "build" changes the build of all images.
+"removed" makes the images unavailable until the next pull. If "images" exists, it lists the only
+images that the host has.
+"""
 
 from __future__ import annotations
 
@@ -88,13 +91,14 @@ spec:
 
 
 def kubelet(ssh: SshConfig, manifests: Path, version: str) -> None:
-    """Give the host of this `SshConfig` a kubelet that runs etcd of that version."""
-    programs = Path(ssh.key).parent / "sshd-bin"
+    """Install a fake kubelet that runs the given etcd version on the host that `ssh` connects
+    to."""
+    bin_dir = Path(ssh.key).parent / "sshd-bin"
     for name in ("build", "removed", "images"):
-        (programs / name).unlink(missing_ok=True)
+        (bin_dir / name).unlink(missing_ok=True)
     for name, text in (("crictl", CRICTL), ("ctr", CTR)):
-        (programs / name).write_text(text)
-        (programs / name).chmod(0o755)
+        (bin_dir / name).write_text(text)
+        (bin_dir / name).chmod(0o755)
     manifests.mkdir(parents=True, exist_ok=True)
-    (programs / "manifests").write_text(str(manifests))
+    (bin_dir / "manifests").write_text(str(manifests))
     (manifests / "etcd.yaml").write_text(MANIFEST.replace("VERSION", version))

@@ -1,4 +1,4 @@
-"""A real SMTP server (STARTTLS, AUTH) and a real HTTPS receiver on loopback, for notifiers."""
+"""Runs an SMTP server (STARTTLS, AUTH) and an HTTPS receiver on loopback for notifier tests."""
 
 from __future__ import annotations
 
@@ -19,8 +19,14 @@ from typing import Any
 
 @dataclass
 class Mailbox:
-    """`mails` are (sender, recipients, message); `logins` what AUTH PLAIN gave; `plain` is whether
-    a mail came without TLS. `refuse` maps a command to the answer it gets."""
+    """The messages and logins that the SMTP server received.
+
+    Attributes:
+        mails: (sender, recipients, message) for each email.
+        logins: The credentials received with AUTH PLAIN.
+        refuse: The error response to return for an SMTP command.
+        encrypted: Whether each email arrived over TLS.
+    """
 
     port: int = 0
     mails: list[tuple[str, list[str], EmailMessage]] = field(default_factory=list)
@@ -115,7 +121,11 @@ def smtp(crt: Path, key: Path, *, implicit: bool = False) -> Iterator[Mailbox]:
 
 @dataclass
 class Posts:
-    """`received` are (path, headers, JSON body); answers come from `status`, the last one stays."""
+    """The POST requests that the HTTPS receiver received.
+
+    `received` contains (path, headers, JSON body) for each request. `status` lists the response
+    codes in order, and the last code repeats.
+    """
 
     url: str = ""
     received: list[tuple[str, dict[str, str], Any]] = field(default_factory=list)

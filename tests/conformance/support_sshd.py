@@ -1,7 +1,7 @@
-"""A real sshd on a loopback port, with its own host key and one client key, for one test run.
+"""Runs a real sshd on a loopback port, with a temporary host key and client key.
 
-It runs in a mount namespace of its own, with its own /etc/passwd and /etc/sudoers: so a second user
-with sudo can log in, and this machine gets neither.
+sshd runs in a private mount namespace with its own /etc/passwd and /etc/sudoers. This lets a second
+user log in and use sudo without changing the host's accounts.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from support_ports import free_port
 
 SSHD = shutil.which("sshd") or "/usr/sbin/sshd"
 USERS = ("root", "ops")
-"""Who can log in: `ops` owns nothing, and may use sudo without a password."""
+"""The users that can log in. `ops` owns no files and can use sudo without a password."""
 PASSWD = """\
 root:*:0:0::/:/bin/sh
 sshd:*:100:65534::/run/sshd:/usr/sbin/nologin
@@ -27,7 +27,8 @@ ops:*:4242:4242::/:/bin/sh
 """
 SUDOERS = "Defaults !secure_path\nops ALL=(root) NOPASSWD: ALL\n"
 PLACE = "/mnt"
-"""Where the server and its users see `directory`: it lies below root's own directories."""
+"""Mount point of `directory` for sshd and its users; the original path is accessible only to
+root."""
 
 SYSTEMCTL = """\
 #!/bin/sh
@@ -65,16 +66,22 @@ exit 0
 
 
 class Systemd:
-    """What the systemd of a host with this `SshConfig` says. `unit`: as in the host's layout."""
+    """Controls the fake systemd on an SSH host. `unit` is the unit name pattern of the host
+    layout."""
 
     def __init__(self, ssh: SshConfig, unit: str = "{component}.service") -> None:
         self._bin = Path(ssh.key).parent / "sshd-bin"
         self._unit = unit
 
     def says(self, system: str, *, pid: int = 0, **units: str) -> None:
-        """`system` as `systemctl is-system-running` tells it, "silent" for no answer at all, "busy"
-        for none to an order, "masked" for one that it refuses; `units`: component ->
-        ActiveState; `pid`: the main process of each."""
+        """Set the state that the fake systemctl reports.
+
+        Args:
+            system: The output of `systemctl is-system-running`, or a failure mode. "silent" fails
+                every command, "busy" makes start and stop time out, and "masked" rejects them.
+            pid: The main process ID of every unit.
+            units: The ActiveState of each component.
+        """
         (self._bin / "system").write_text(system)
         (self._bin / "units").write_text(
             "\n".join(
@@ -85,7 +92,7 @@ class Systemd:
         )
 
     def runs(self, pid: int) -> None:
-        """Every unit is loaded, and this is its process."""
+        """Report every unit as loaded, with `pid` as its main process."""
         (self._bin / "units").write_text(f"LoadState=loaded\nMainPID={pid}\nControlGroup=\n")
 
 
@@ -111,9 +118,11 @@ def sshd(
     login: str = "",
     more: str = "",
 ) -> Iterator[SshConfig]:
-    """Run sshd until the context is left; yields how to log in as `user`. `sessions`: commands that
-    a connection may run at once, 10 unless a host's administrator says otherwise. `login`: a script
-    that is the users' login shell. `more`: further lines of its configuration."""
+    """Run sshd until the context exits, and yield the SSH configuration to log in as `user`.
+
+    `sessions` is the maximum number of concurrent commands per connection; sshd's default is 10.
+    `login` is a script to use as the login shell. `more` contains additional sshd_config lines.
+    """
     port = free_port()
     keygen(directory / "host")
     keygen(directory / "client")
@@ -132,13 +141,13 @@ def sshd(
         f"MaxSessions {sessions}\n{more}"
         f"SetEnv SHLVL=2 PATH={PLACE}/sshd-bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
     )
-    # A name of its own: a test may keep its programs below `directory` too.
-    programs = directory / "sshd-bin"
-    programs.mkdir()
-    (programs / "systemctl").write_text(SYSTEMCTL)
-    (programs / "systemctl").chmod(0o755)
-    (programs / "login").write_text(login)
-    (programs / "login").chmod(0o755)
+    # Use a distinct name, because a test may store its own binaries under `directory`.
+    bin_dir = directory / "sshd-bin"
+    bin_dir.mkdir()
+    (bin_dir / "systemctl").write_text(SYSTEMCTL)
+    (bin_dir / "systemctl").chmod(0o755)
+    (bin_dir / "login").write_text(login)
+    (bin_dir / "login").chmod(0o755)
     passwd = PASSWD.replace(":/bin/sh", f":{PLACE}/sshd-bin/login") if login else PASSWD
     (directory / "passwd").write_text(passwd)
     (directory / "sudoers").write_text(sudoers)

@@ -1,9 +1,8 @@
-"""The module of deploy/aws with the real AWS provider: no part of the suite, run by hand, as
-docs/aws.md shows.
+"""Manual acceptance test of the deploy/aws module with the real AWS provider (see docs/aws.md).
 
-moto answers in the place of AWS, and behind each of its instances is a machine of the lab that runs
-etcd. Terraform must get the provider: from its registry, or from a mirror that TF_CLI_CONFIG_FILE
-names.
+moto stands in for AWS, and each moto instance is backed by a lab machine that runs etcd. Terraform
+must be able to download the provider from its registry, or from a mirror configured in
+TF_CLI_CONFIG_FILE.
 """
 
 from __future__ import annotations
@@ -30,8 +29,11 @@ SHIPPED = Path(__file__).parents[2] / "deploy" / "aws"
 
 
 class Machines:
-    """Those of a lab as instances of EC2. It answers before a machine has booted, so they are made
-    and ended by a thread, in the order of the calls."""
+    """Backs moto's EC2 instances with lab machines.
+
+    EC2 responds before an instance has booted, so a background thread creates and terminates the
+    machines in the order of the API calls.
+    """
 
     def __init__(self, lab: Lab, patch: pytest.MonkeyPatch) -> None:
         self._lab, self._thread = lab, ThreadPoolExecutor(1)
@@ -40,9 +42,9 @@ class Machines:
         run, terminate = InstanceBackend.run_instances, InstanceBackend.terminate_instances
 
         def run_instances(*words: Any, **named: Any) -> Any:
-            made = run(*words, **named)
-            self._begun += [self._thread.submit(self._make, i) for i in made.instances]
-            return made
+            reservation = run(*words, **named)
+            self._begun += [self._thread.submit(self._make, i) for i in reservation.instances]
+            return reservation
 
         def terminate_instances(backend: Any, instances: list[str]) -> Any:
             self._begun += [self._thread.submit(self._end, i) for i in instances]
@@ -52,13 +54,16 @@ class Machines:
         patch.setattr(InstanceBackend, "terminate_instances", terminate_instances)
 
     def settled(self) -> None:
-        """Raise what went wrong in the thread."""
+        """Wait for the background operations and raise any exception that occurred in them."""
         for done in self._begun:
             done.result()
 
     def _make(self, instance: Any) -> None:
-        """Boot it with the version of its tags and the epoch of its first-boot data, unless there
-        is such a machine: so a lab can be adopted."""
+        """Boot a machine with the version in the instance's tags and the epoch in its user data.
+
+        A running machine that already has this version is kept, so that an existing lab can be
+        adopted.
+        """
         tags = {tag["key"]: tag["value"] for tag in instance.get_tags()}
         name = self._names[instance.id] = tags["pawl:name"]
         versions = {"etcd": tags["pawl:etcd"]}
@@ -72,7 +77,7 @@ class Machines:
 
 
 def variables(aws: str, cluster: Cluster) -> dict[str, Any]:
-    """Make what must be there before the module, and return what it wants to know."""
+    """Create the module's prerequisite AWS resources, and return its input variables."""
     ec2, zone, block = boto3.client("ec2", endpoint_url=aws), f"{REGION}a", "198.18.0.0/16"
     vpc = ec2.create_vpc(CidrBlock=block)["Vpc"]["VpcId"]
     subnet = ec2.create_subnet(VpcId=vpc, CidrBlock=block, AvailabilityZone=zone)["Subnet"]
@@ -86,7 +91,7 @@ def variables(aws: str, cluster: Cluster) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def test_the_real_provider_makes_each_member_anew(
+def test_real_aws_provider_replaces_each_member(
     etcd_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     back_to_old(etcd_cluster)
@@ -101,7 +106,7 @@ def test_the_real_provider_makes_each_member_anew(
         (module / "provider.tf.json").write_text(json.dumps({"provider": {"aws": provider}}))
         forge.declare("dev", pawl.config, OLD, module, variables(aws, etcd_cluster))
         there = forge.checkout() / "envs" / "dev"
-        for verb in ("init", "apply -auto-approve"):  # pawl takes no empty state for a cluster
+        for verb in ("init", "apply -auto-approve"):  # pawl does not accept an empty state
             command = ["terraform", f"-chdir={there}", *verb.split(), "-input=false"]
             subprocess.run(command, env=forge.environment, check=True)
         rolls_each_once(etcd_cluster, forge)

@@ -1,9 +1,10 @@
-"""Real labs for tests: named after this process, shared where they can be, always taken down, and
-as soon as no later test needs them: six idle clusters beside it make any other slow.
+"""Fixtures that create real test clusters (labs) and share them between tests where possible.
 
-A session that was killed cannot clean up; the next one does, because the name tells the process.
+A lab is destroyed as soon as no later test needs it, because six idle clusters slow down any other
+cluster. Lab names contain the pytest process ID, so the next session can clean up after a session
+that was killed.
 
-While writing tests: PAWL_TEST_LAB=NAME takes a lab that is up, and leaves it up.
+While you write tests, set PAWL_TEST_LAB=NAME to use an existing lab and leave it running.
 """
 
 from __future__ import annotations
@@ -33,11 +34,12 @@ SHARED = {
     "small": "small_lab",
     "kubeadm": "kubeadm_lab",
 }
-"""Labs of several modules and the fixture by which tests take them; others are one module's."""
+"""The fixture name of each lab that several modules share. Other labs belong to a single module."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Modules that share a lab run one after the other, so that it is gone for all others."""
+    """Group the test modules that share a lab, so that the lab can be destroyed before other
+    tests."""
     here = Path(__file__).parent
     shared: dict[Path, str] = {}
     for item in items:
@@ -49,7 +51,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def _left_over() -> list[str]:
-    """Labs of test sessions whose process is gone."""
+    """Return the names of labs whose pytest process no longer exists."""
     found = []
     for path in default_root().glob("t*-*"):
         pid = path.name[1:].split("-", 1)[0]
@@ -60,14 +62,17 @@ def _left_over() -> list[str]:
 
 @pytest.fixture(scope="session")
 def raised() -> dict[str, Lab]:
-    """Word -> lab that was raised in this session."""
+    """Return the labs that this session created, by name suffix."""
     return {}
 
 
 @pytest.fixture(autouse=True)
 def runs_keep_to_their_plans() -> Iterator[None]:
-    """A run that a failed test has left would hold the lab's Lease against the next one; and a test
-    that looks at one host does not see what a run has done to the others: its journal does."""
+    """After each test, kill any remaining runs and check the journals for unexpected events.
+
+    A run left by a failed test would hold the lab's Lease and block the next test. The journal
+    check finds problems on hosts that the test itself does not inspect.
+    """
     yield
     end_all()
     assert journals.complaints() == []
@@ -75,7 +80,7 @@ def runs_keep_to_their_plans() -> Iterator[None]:
 
 @pytest.fixture(scope="module", autouse=True)
 def labs_of_this_module(request: pytest.FixtureRequest, raised: dict[str, Lab]) -> Iterator[None]:
-    """At a module's end, take down what no later test of the session uses."""
+    """After a test module finishes, destroy the labs that no later test uses."""
     yield
     items = request.session.items
     last = max(i for i, item in enumerate(items) if item.path == request.path)
@@ -86,11 +91,11 @@ def labs_of_this_module(request: pytest.FixtureRequest, raised: dict[str, Lab]) 
 
 @pytest.fixture(scope="session")
 def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
-    """Makes labs: `lab_maker("roll", workers=2)` gives a lab that is up.
+    """Yield a factory for labs. For example, `lab_maker("roll", workers=2)` returns a running lab.
 
-    Keywords are fields of LabSpec, `kubernetes` and `etcd` for versions, and `to` and `etcd_to`
-    for the upgrade targets on a kubeadm lab's mirror. `start=False` only
-    names the lab and registers it for the clean-up.
+    Keyword arguments are LabSpec fields, the `kubernetes` and `etcd` versions, and `to` and
+    `etcd_to` for the upgrade targets on a kubeadm lab's mirror. With `start=False`, the factory
+    only names the lab and registers it for cleanup.
     """
     try:
         host.check()
@@ -131,7 +136,7 @@ def lab_maker(raised: dict[str, Lab]) -> Iterator[LabMaker]:
 
 
 def wanted(name: str, kubernetes: str = "1.36", etcd: str = "3.5", **fields: object) -> LabSpec:
-    """What to ask `Lab.up` for; one machine of each role unless told otherwise."""
+    """Return a spec for `Lab.up`, with one machine per role by default."""
     sizes = {"control_planes": 1, "etcd_members": 1, "workers": 1, **fields}
     return LabSpec(
         name=name,
@@ -146,21 +151,25 @@ def wanted(name: str, kubernetes: str = "1.36", etcd: str = "3.5", **fields: obj
 
 @pytest.fixture(scope="session")
 def etcd_cluster(lab_maker: LabMaker, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
-    """Three etcd members, for tests that roll them forth and back and leave all of them healthy."""
+    """Return a three-member etcd cluster. Tests may change its version but must leave it
+    healthy."""
     lab = lab_maker("etcd", kubernetes=OLD, control_planes=1, etcd_members=3, workers=0)
     return Cluster(lab, tmp_path_factory.mktemp("etcd"))
 
 
 @pytest.fixture(scope="session")
 def small_lab(lab_maker: LabMaker) -> Lab:
-    """One machine of each role. Whoever breaks a machine fixes it with `small_lab.up()`."""
+    """Return a lab with one machine per role. A test that breaks it must call `small_lab.up()`."""
     return lab_maker("small")
 
 
 @pytest.fixture(scope="session")
 def kubeadm_lab(lab_maker: LabMaker) -> Lab:
-    """A cluster that kubeadm made, of three control planes, the last one with CRI-O, and two
-    workers. The last test of its last module (test_kubeadm.py) upgrades it."""
+    """Return a kubeadm cluster with three control plane nodes (the last uses CRI-O) and two
+    workers.
+
+    The last test of the last module that uses this cluster (test_kubeadm.py) upgrades it.
+    """
     return lab_maker(
         "kubeadm", layout="kubeadm", etcd="3.6.8", control_planes=3, workers=2, cri_o=1
     )
@@ -168,5 +177,5 @@ def kubeadm_lab(lab_maker: LabMaker) -> Lab:
 
 @pytest.fixture(scope="session")
 def kubespray_lab(lab_maker: LabMaker) -> Lab:
-    """A cluster as kubespray has it, of one control plane and one worker."""
+    """Return a cluster with the Kubespray layout, one control plane node and one worker."""
     return lab_maker("kubespray", layout="kubespray", etcd="3.6.8")

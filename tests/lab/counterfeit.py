@@ -1,7 +1,7 @@
-"""Artefacts of releases that nobody has made, for tests in which a new release does not work.
+"""Builds fake release artifacts for tests in which the new version is broken.
 
-pawl takes only what is, by the build information that Go writes into it, the program that its name
-says. So each is a Go program of that very package, which runs a line of shell.
+pawl accepts a binary only if its Go build information matches its name. Each fake is therefore a Go
+binary with the expected package path that runs a shell script.
 """
 
 from __future__ import annotations
@@ -30,8 +30,11 @@ func main() {{
 
 
 def counterfeit(component: str, release: str, into: Path, when_run: str) -> None:
-    """Make all programs of a component: they give the right version, let the real one check flags,
-    and otherwise do `when_run`."""
+    """Build fake binaries for a component.
+
+    The binaries report the version `release` and delegate flag validation to the real binary. In
+    all other cases they run the shell command `when_run`.
+    """
     into.mkdir(parents=True, exist_ok=True)
     real = f"/opt/pawl/{component}/$(readlink /opt/pawl/{component}/current)/{component}"
     go = shutil.which("go") or "/usr/local/go/bin/go"

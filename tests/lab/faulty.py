@@ -1,7 +1,8 @@
-"""One lab that is broken again and again: what the fault tests share.
+"""Shared helpers for the fault injection tests, which repeatedly break one lab.
 
-`Cluster` gives operators (pawl, on this machine or as if on another), commands on machines, and
-etcd as it really is. Nothing here waits a fixed time: `eventually` looks again.
+`Cluster` creates pawl instances (on the same or a simulated second workstation), runs commands on
+hosts, and reads the actual state of etcd. The helpers poll with `eventually` instead of sleeping
+for a fixed time.
 """
 
 from __future__ import annotations
@@ -43,12 +44,14 @@ QUICK: dict[str, Any] = {
     },
     "limits": {"min_api_servers": 1},
 }
-"""Nothing is waited for in vain: a deadline costs nothing while it is kept, and a machine that is
-shared takes several times as long. A test that waits for a deadline to pass gives its own."""
+"""A policy with short soaks and generous timeouts, because a shared host can be much slower.
+
+A timeout costs nothing unless it expires. Tests that expect a timeout set their own.
+"""
 IN_VAIN = {"recovery_timeout": 40}
-"""Policy of a run that is to end because nothing gets well; longer than a moment of noise."""
+"""Policy for a run that must fail because the cluster never recovers; outlasts transient errors."""
 NO_SSH = 255
-"""Exit code of ssh when it is not the command's."""
+"""The exit code that ssh returns for its own errors, as opposed to the remote command's."""
 
 
 def eventually(what: str, holds: Callable[[], bool], seconds: float = SETTLES) -> None:
@@ -59,14 +62,15 @@ def eventually(what: str, holds: Callable[[], bool], seconds: float = SETTLES) -
 
 
 def vouch(directory: Path) -> None:
-    """Write the checksums of these artefacts beside them: without, pawl takes none from there."""
+    """Write SHA256SUMS for the artifacts in a directory. pawl rejects artifacts without
+    checksums."""
     sums = directory / "SHA256SUMS"
     files = sorted(p for p in directory.iterdir() if p != sums)
     sums.write_text("".join(f"{sha256(p.read_bytes()).hexdigest()}  {p.name}\n" for p in files))
 
 
 def merged(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
-    """`base` with the leaves of `over` put in."""
+    """Return `base` with the values of `over` merged in recursively."""
     found = dict(base)
     for key, value in over.items():
         inner = found.get(key)
@@ -87,9 +91,12 @@ class Cluster:
     def operator(
         self, state: Path | None = None, environment: Mapping[str, str] | None = None, **over: Any
     ) -> Pawl:
-        """A pawl of this machine: they share journal and lock, so that each may go on at once
-        after another was killed. With a `state` of its own it is a pawl on another machine, which
-        must wait for a Lease. `over` goes into its pawl.yaml."""
+        """Return a pawl instance for this cluster, with `over` merged into its pawl.yaml.
+
+        By default, all instances share a journal and a lock, so one can resume immediately after
+        another is killed. With its own `state` directory, an instance behaves like pawl on another
+        workstation and must wait for the Lease.
+        """
         self._made += 1
         directory = self._directory / f"operator-{self._made}"
         directory.mkdir()
@@ -101,18 +108,20 @@ class Cluster:
         return Pawl(path, apart=state is not None, **(environment or {}))
 
     def elsewhere(self) -> Pawl:
-        """A pawl on another machine."""
+        """Return a pawl instance that behaves as if it ran on another workstation."""
         return self.operator(state=self._directory / f"elsewhere-{self._made}")
 
     def counterfeited(self, release: str, *components: str, when_run: str, **over: Any) -> Pawl:
-        """An operator whose artefacts of this release do nothing but `when_run`. `over` goes into
-        its pawl.yaml."""
+        """Return a pawl instance whose artifacts for `release` are fakes that only run `when_run`.
+
+        `over` is merged into the instance's pawl.yaml.
+        """
         local = self._directory / f"counterfeit-{release}"
         for component in components:
             directory = local / component / release
             counterfeit(component, release, directory, when_run)
             vouch(directory)
-        # A cache of its own: nobody else may ever be served these.
+        # Use a separate cache so that no other test can receive the fake artifacts.
         return self.operator(
             environment={"PAWL_CACHE": str(local / "cache")},
             artifacts={"local": str(local), "sources": ["local"]},
@@ -120,17 +129,18 @@ class Cluster:
         )
 
     def status(self) -> Any:
-        """What is seen now, complete or not: here something is often broken on purpose."""
+        """Return the current cluster state, which may be incomplete because of an injected
+        fault."""
         return Pawl(self.lab.dir.config).status()
 
     def whole(self) -> Any:
-        """What is seen once nothing is hidden, where nothing is broken any more."""
+        """Wait until the entire cluster state can be read, and return it."""
         return Pawl(self.lab.dir.config).whole()
 
     # -- machines
 
     def ran(self, machine: str, line: str) -> subprocess.CompletedProcess[str]:
-        """A line of shell on a machine, over its own SSH server."""
+        """Run a shell command on a host over SSH, without checking its exit code."""
         ssh = self.lab.dir.ssh
         argv = ["ssh", "-i", str(ssh / "id_ed25519"), "-o", "BatchMode=yes"]
         argv += ["-o", f"UserKnownHostsFile={ssh / 'known_hosts'}", "-o", "LogLevel=ERROR"]
@@ -139,8 +149,10 @@ class Cluster:
         return subprocess.run(argv, capture_output=True, text=True, check=False)
 
     def ssh(self, machine: str, *command: str) -> str:
-        """A command that succeeds; a single word is a line of shell. A machine that takes no
-        connection just now is asked again."""
+        """Run a command on a host, assert that it succeeds, and return its output.
+
+        A single argument is treated as a shell command line. SSH connection failures are retried.
+        """
         line = command[0] if len(command) == 1 else shlex.join(command)
         end = time.monotonic() + SETTLES
         while (done := self.ran(machine, line)).returncode == NO_SSH and time.monotonic() < end:
@@ -163,7 +175,7 @@ class Cluster:
         )
 
     def since(self, machine: str, unit: str) -> str:
-        """When the unit's present process was started."""
+        """Return the start timestamp of the systemd unit's current process."""
         return self.ssh(
             machine, "systemctl", "show", "--value", "-p", "ExecMainStartTimestampMonotonic", unit
         )
@@ -174,12 +186,12 @@ class Cluster:
     # -- etcd
 
     def hosts(self) -> list[str]:
-        """Machines that have a member."""
+        """Return the names of the hosts that run an etcd member."""
         return [m.name for m in self.lab.dir.machines() if m.has_etcd]
 
     def etcdctl(self, machine: str, *words: str) -> str:
-        """By the machine's own member. It is asked again while that has no answer: all that is
-        ordered here may be ordered twice."""
+        """Run etcdctl against the host's own member, retrying on failure. Commands must be
+        idempotent."""
         line = f". /etc/profile.d/pawl.sh; etcdctl {shlex.join(words)}"
         end = time.monotonic() + SETTLES
         while (done := self.ran(machine, line)).returncode != 0:
@@ -188,8 +200,11 @@ class Cluster:
         return done.stdout.strip()
 
     def _told(self) -> dict[str, dict[str, Any]]:
-        """Host -> member that answers now, as `pawl status` tells it. Only etcd is asked: all else
-        takes ten times as long, and tests look hundreds of times."""
+        """Return the reachable etcd members by host, in the format of `pawl status`.
+
+        This queries only etcd, because a full status takes ten times as long and tests poll
+        hundreds of times.
+        """
 
         async def read() -> Any:
             async with open_session(self.lab.dir.config) as session:
@@ -200,11 +215,11 @@ class Cluster:
         return {m["host"]: m for m in anyio.run(read) if m["version"]}
 
     def answering(self) -> dict[str, str]:
-        """Host -> version of each member that answers now."""
+        """Return the version of each currently reachable etcd member, by host."""
         return {host: str(m["version"]) for host, m in self._told().items()}
 
     def members(self, down: Collection[str] = ()) -> dict[str, dict[str, Any]]:
-        """Host -> member as `pawl status` tells it, once all answer but those that are `down`."""
+        """Wait until all etcd members except those in `down` respond, and return them by host."""
         found: dict[str, dict[str, Any]] = {}
 
         def told() -> bool:
@@ -212,40 +227,45 @@ class Cluster:
             found.update(self._told())
             return set(found) == set(self.hosts()) - set(down)
 
-        eventually(f"all members answer but {sorted(down)}", told)
+        eventually(f"all members except {sorted(down)} respond", told)
         return found
 
     def etcd_versions(self, down: Collection[str] = ()) -> dict[str, str]:
-        """Host -> version of each member, once all answer but those that are `down`."""
+        """Wait until all etcd members except those in `down` respond; return their versions by
+        host."""
         return {host: str(m["version"]) for host, m in self.members(down).items()}
 
     def leadership(self) -> tuple[str, int]:
-        """(host, term) of the leader, once there is one."""
+        """Wait until etcd has a leader, and return its host and Raft term."""
         found: list[tuple[str, int]] = []
 
         def one() -> bool:
             found[:] = [(host, m["term"]) for host, m in self._told().items() if m["leader"]]
             return len(found) == 1
 
-        eventually("one member leads", one)
+        eventually("etcd has exactly one leader", one)
         return found[0]
 
     def leader(self) -> str:
         return self.leadership()[0]
 
     def has_left(self, host: str, term: int) -> bool:
-        """Whether the leadership of that term has left the host. A disk that stalls may have
-        brought it back by an election: then the term is two further at least."""
+        """Return whether `host` has lost the etcd leadership that it held in `term`.
+
+        A stalled disk can cause an election that returns leadership to the host. In that case the
+        term has advanced by at least two.
+        """
         leader, now = self.leadership()
         return leader != host or now >= term + 2
 
     def member_ids(self) -> dict[str, int]:
-        """Host -> member id in decimal, as the JSON gateway takes it."""
+        """Return each host's etcd member ID as a decimal number, as the JSON gateway expects."""
         listed = json.loads(self.etcdctl("etcd-1", "member", "list", "-w", "json"))
         return {m["name"]: m["ID"] for m in listed["members"]}
 
     def lead(self, host: str) -> int:
-        """Move etcd's leadership there, by its own command; returns the term."""
+        """Transfer etcd leadership to `host` with `etcdctl move-leader`, and return the Raft
+        term."""
         terms: list[int] = []
 
         def leads() -> bool:
@@ -260,18 +280,22 @@ class Cluster:
         return terms[-1]
 
     def raise_alarm(self, host: str, alarm: str) -> None:
-        """Through etcd's own API, which is how a member raises it when its quota is spent."""
+        """Raise an alarm through the etcd API, as a member does when it exceeds its storage
+        quota."""
         pki, member = "/etc/etcd/pki", self.member_ids()[host]
         body = json.dumps({"action": "ACTIVATE", "memberID": str(member), "alarm": alarm})
-        asked = (
+        command = (
             f"curl -s --cacert {pki}/ca.crt --cert {pki}/member.crt --key {pki}/member.key "
             f"https://127.0.0.1:2379/v3/maintenance/alarm -d {shlex.quote(body)}"
         )
-        eventually(f"{alarm} is raised", lambda: alarm in self.ran(host, asked).stdout)
+        eventually(f"{alarm} is raised", lambda: alarm in self.ran(host, command).stdout)
 
     def old_members(self, at_least: int) -> list[str]:
-        """Hosts that still run OLD; of a new lab where they are not enough, or a test that failed
-        half way has left one that does not answer."""
+        """Return the hosts whose etcd member still runs OLD.
+
+        The lab is recreated first if fewer than `at_least` members run OLD, or if a failed test
+        left a member unreachable.
+        """
         versions = self.answering()
         if len(versions) < len(self.hosts()) or [*versions.values()].count(OLD) < at_least:
             self.etcd_all(OLD)
@@ -279,16 +303,21 @@ class Cluster:
         return sorted(h for h, v in versions.items() if v == OLD)
 
     def on_the_way(self, old: int, **over: Any) -> Pawl:
-        """An operator with an approved plan to NEW; at least `old` members are still OLD. `over`
-        goes into its pawl.yaml."""
+        """Return a pawl instance with an approved plan to upgrade etcd to NEW.
+
+        At least `old` members still run OLD. `over` is merged into the instance's pawl.yaml.
+        """
         self.old_members(old)
         pawl = self.operator(**over)
         pawl.plan("--only", "etcd", "--etcd", NEW)
         return pawl
 
     def etcd_all(self, version: str) -> None:
-        """Until every member runs `version`: if need be in a new lab in this one's place, which
-        stands in a quarter of the time that a roll takes. Its operators must be made anew too."""
+        """Ensure that every etcd member runs `version`, recreating the lab if necessary.
+
+        Recreating the lab takes a quarter of the time of a rolling upgrade. Callers must create new
+        pawl instances afterward.
+        """
         if self.answering() != dict.fromkeys(self.hosts(), version):
             spec = self.lab.spec
             self.lab.down()
@@ -299,13 +328,15 @@ class Cluster:
 
 
 def swaps(pawl: Pawl) -> list[str]:
-    """Hosts of the last plan in the order of their swaps."""
+    """Return the hosts of the most recent plan in upgrade order."""
     return [s["action"]["host"] for s in pawl.steps if "/swap/" in s["id"]]
 
 
 def until_swapped(run: PawlRun, host: str) -> None:
-    """Read on until the member on `host` is done, then end the run at its next safe point: what
-    follows is another test's business, also where it was quicker than the signal."""
+    """Wait until the etcd member on `host` is upgraded, then stop the run at its next safe point.
+
+    The run may also complete before the signal arrives. Other tests cover the later steps.
+    """
 
     def done(event: Event) -> bool:
         return event["event"] == "step-done" and str(event["step"]).endswith(f"/swap/{host}")
@@ -316,13 +347,16 @@ def until_swapped(run: PawlRun, host: str) -> None:
 
 
 def stopped(run: PawlRun, host: str) -> list[str]:
-    """The stops that this run has made on the host."""
+    """Return the targets of the stop effects that the run performed on `host`."""
     return [t for t in run.done("stop") if t.startswith(f"{host}/")]
 
 
 def going_on(pawl: Pawl) -> PawlRun:
-    """A run that has begun. Where there is no word of the pawl that died (its lock file went with
-    the disk), its Lease must expire first."""
+    """Start a run, retrying until it acquires the Lease.
+
+    If the lock file of a killed pawl process was lost with its disk, that process's Lease must
+    expire first.
+    """
     end = time.monotonic() + SETTLES
     while True:
         run = PawlRun(pawl, "--no-probe")
@@ -334,7 +368,8 @@ def going_on(pawl: Pawl) -> PawlRun:
 
 
 class Writer:
-    """Acknowledged unique writes to etcd, endpoint by endpoint, while something is broken."""
+    """Writes unique keys to each etcd endpoint in turn during a fault, and records
+    acknowledgments."""
 
     def __init__(self, cluster: Cluster) -> None:
         lab = cluster.lab
@@ -361,9 +396,9 @@ class Writer:
         self._thread.join()
 
     def has_written(self, count: int) -> None:
-        """Until so many writes are acknowledged, from now on."""
-        wanted = len(self.acknowledged) + count
-        eventually("etcd takes writes", lambda: len(self.acknowledged) >= wanted)
+        """Wait until etcd has acknowledged `count` more writes."""
+        target = len(self.acknowledged) + count
+        eventually("etcd accepts writes", lambda: len(self.acknowledged) >= target)
 
     def _call(self, url: str, path: str, body: Mapping[str, str | bool]) -> Any:
         answer = self._client.post(f"{url}/v3/kv/{path}", json=body)
@@ -387,7 +422,7 @@ class Writer:
             self._over.wait(0.02)
 
     def lost(self) -> set[str]:
-        """Acknowledged writes that a linearizable read does not find."""
+        """Return the acknowledged keys that are missing from a linearizable read."""
         end = self._prefix[:-1] + chr(ord(self._prefix[-1]) + 1)
         encoded = [b64encode(t.encode()).decode() for t in (self._prefix, end)]
         body = {"key": encoded[0], "range_end": encoded[1], "keys_only": True}

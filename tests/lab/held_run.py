@@ -1,11 +1,12 @@
-"""A `pawl run` that stands still at chosen instants, and goes on when it is told to.
+"""A variant of `pawl run` that pauses at given breakpoints until the test resumes it.
 
     python held_run.py CONFIG PLAN "before stop etcd-1/" "after switch etcd-2/" …
 
-It takes the command's own path, with a hook around each effect and a clock that can be set. At an
-instant that was named (when, effect, start of its target; each once) it prints one line more than
-`pawl run -o json` does, {"event": "held", …}, and reads a line: "go", or "clock SECONDS" to set
-its clock by so much first. Meanwhile it lives: its Lease is renewed.
+The script uses the real command's code, with a hook around each effect and an adjustable clock. A
+breakpoint consists of "before" or "after", an effect name and a target prefix, and triggers once.
+At a breakpoint, the script adds {"event": "held", …} to the output of `pawl run -o json` and reads
+from standard input: "go" resumes the run, and "clock SECONDS" shifts its clock. The Lease is still
+renewed while the run is paused.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from pawl.model.errors import PawlError
 
 
 class MovableClock(SystemClock):
-    """The machine's time and an offset, as after somebody has set the clock."""
+    """The system time plus an offset, to simulate a clock change."""
 
     offset = 0.0
 
@@ -64,14 +65,14 @@ class Hold:
     async def _line() -> str:
         line = await anyio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
         if not line:
-            raise SystemExit("whoever held this run is gone")
+            raise SystemExit("standard input was closed while the run was paused at a breakpoint")
         return line
 
 
 async def main(config: Path, what: str, instants: list[str]) -> int:
     clock = MovableClock()
     async with open_session(config) as session:
-        session.clock = clock  # before anything else of the session is made
+        session.clock = clock  # before the session creates other objects
         hold, screen = Hold(instants, clock), RunScreen("json")
         result = await run(
             session, what, progress=screen, orders=signals, wait=False, probe=False, hook=hold

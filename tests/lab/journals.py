@@ -1,7 +1,6 @@
-"""What the journals tell after each lab test, whatever it looked at itself: every run has kept to
-the order of its plan, and no step has failed that the test does not name.
+"""Checks the journals after each lab test for steps that ran out of order or failed unexpectedly.
 
-    may_fail("/swap/etcd-2")        a part of the step's id, before it fails
+To allow a step to fail, pass a substring of its ID before it runs: `may_fail("/swap/etcd-2")`.
 """
 
 from __future__ import annotations
@@ -16,20 +15,22 @@ from pawl.rules.run_view import fold
 from support_order import failures, out_of_order
 
 CONFIGS: set[Path] = set()
-"""Every pawl.yaml by which this session has run pawl."""
+"""Every pawl.yaml with which this session has run pawl."""
 _NAMED: list[str] = []
 _TOLD: dict[tuple[Path, str], int] = {}
-"""(journal, run) -> how many of its events were looked at after earlier tests."""
+"""The number of events that were checked after earlier tests, by (journal path, run)."""
 
 
 def may_fail(*steps: str) -> None:
-    """These steps (parts of their ids) are to fail in this test."""
+    """Allow steps whose IDs contain one of these substrings to fail in the current test."""
     _NAMED.extend(steps)
 
 
 def complaints() -> list[str]:
-    """What is wrong with the runs of this test; the next one begins anew. A journal that the test
-    has lost on purpose tells nothing."""
+    """Return the problems in the current test's runs, and reset the state for the next test.
+
+    Journals that the test deliberately deleted are skipped.
+    """
     named, found = _NAMED.copy(), []
     _NAMED.clear()
     for path in {_journal_of(config) for config in CONFIGS if config.is_file()}:
@@ -42,7 +43,7 @@ def complaints() -> list[str]:
                 _TOLD[path, run] = len(events)
                 if len(events) <= before:
                     continue
-                if plan := fold(events).plan:  # none where a pack forbade the run to begin
+                if plan := fold(events).plan:  # no plan if a verification pack blocked the run
                     found += out_of_order(journal.plan(plan), events)
                 found += [
                     f"{step} failed: {why}"

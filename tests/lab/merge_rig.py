@@ -1,4 +1,5 @@
-"""What a merge must do to the machines of a lab, whoever makes them for Terraform."""
+"""Shared assertions for upgrades triggered by a Git merge, independent of the Terraform
+provider."""
 
 from __future__ import annotations
 
@@ -10,24 +11,27 @@ from faulty import NEW, OLD, Cluster
 
 
 def back_to_old(cluster: Cluster) -> None:
-    """Machines of which each was made with the version that it runs."""
+    """Reset the cluster so that every etcd machine was created with OLD and still runs it."""
     cluster.etcd_all(OLD)
     for machine in cluster.lab.dir.machines():
-        if machine.has_etcd and machine.versions["etcd"] != OLD:  # it went back in place
+        if machine.has_etcd and machine.versions["etcd"] != OLD:  # was downgraded in place
             cluster.lab.replace(machine.name, versions={"etcd": OLD})
             cluster.members()
 
 
 def said(job: subprocess.Popen[str]) -> str:
-    """What a job says that ends well."""
+    """Wait for a CI job, assert that it succeeded, and return its output."""
     text, _ = job.communicate()
     assert job.returncode == 0, text
     return text
 
 
 def rolls_each_once(cluster: Cluster, forge: Forge) -> None:
-    """A merge makes each member of `dev` anew on its data, and a killed runner costs nothing. The
-    environment was declared with OLD."""
+    """Assert that a merge replaces each etcd member of `dev` and keeps its data.
+
+    The CI runner is killed midway, and the next job must complete the upgrade. The environment must
+    have been declared with OLD.
+    """
     before = {m.name: m.identity for m in cluster.lab.dir.machines()}
     assert "already runs these versions" in said(forge.job("apply", "envs/dev"))
     assert before == {m.name: m.identity for m in cluster.lab.dir.machines()}, "adopted as it is"
@@ -50,6 +54,6 @@ def rolls_each_once(cluster: Cluster, forge: Forge) -> None:
     assert {h: m["member_id"] for h, m in members.items()} == ids
     now = {m.name: m for m in cluster.lab.dir.machines()}
     assert {n for n in now if now[n].identity != before[n]} == set(cluster.hosts())
-    assert all(now[host].epoch >= 1 for host in cluster.hosts()), "born with their operator's epoch"
+    assert all(now[host].epoch >= 1 for host in cluster.hosts()), "new machines need an epoch"
     assert first in cluster.hosts()
     assert "already runs these versions" in said(forge.job("apply", "envs/dev"))

@@ -1,9 +1,8 @@
-"""Drives the `pawl` command from outside, as a person or a supervisor would.
+"""Runs the `pawl` command as an external process, as a user or a supervisor would.
 
-`Pawl` runs commands against one configuration. `PawlRun` is a `pawl run` in the background whose
-NDJSON events are read as they come, so that a test can kill it before or after a chosen effect.
-With `hold` it also stands still at chosen instants (held_run.py), so that something can be broken
-exactly there.
+`Pawl` runs commands against one configuration. `PawlRun` runs `pawl run` in the background and
+streams its NDJSON events, so that a test can kill it before or after a chosen effect. With `hold`,
+the run also pauses at breakpoints (see held_run.py), where the test can inject a fault.
 """
 
 from __future__ import annotations
@@ -37,17 +36,16 @@ from support_versions import NEWEST, OLD_MINOR
 Event = dict[str, Any]
 HELD = Path(__file__).with_name("held_run.py")
 HANG = 1800.0
-"""Seconds after which a command hangs: whole runs take minutes, and several times that where the
-machine is shared."""
+"""Seconds after which a command is considered hung. Runs take minutes, or longer on a shared
+host."""
 NOT_YET = (2, 3)
-"""Exit codes of a plan that is refused, or for which not everything could be read."""
+"""Exit codes of `pawl plan` when the plan is rejected or the cluster state is incomplete."""
 SETTLES = 180.0
-"""Seconds in which a cluster that was broken on purpose, or stalled, is well again."""
+"""Seconds allowed for a cluster to recover from an injected fault or a stall."""
 HERE = ("plan", "changelog", "approve")
-"""Commands that are run in this process: to start another takes longer than they do, and nearly
-every test begins with them."""
+"""Commands that run inside the test process, because process startup would dominate their time."""
 RUNNING: list[subprocess.Popen[str]] = []
-"""Runs of this session; what a failed test leaves of them is ended (`end_all`)."""
+"""The runs that this session started. `end_all` kills any that a failed test left running."""
 
 
 def end_all() -> None:
@@ -59,10 +57,11 @@ def end_all() -> None:
 
 
 class Pawl:
-    """The command with `--config` filled in."""
+    """Runs pawl commands with a fixed `--config` option."""
 
     def __init__(self, config: Path, *, apart: bool = False, **environment: str) -> None:
-        """`apart`: each command is a process of its own, and keeps nothing open when it ends."""
+        """With `apart`, run every command in a separate process so that nothing stays open
+        afterward."""
         self.config = config
         self._here = () if apart or environment else HERE
         journals.CONFIGS.add(config)
@@ -71,7 +70,7 @@ class Pawl:
         """The minor versions between which `plan` acknowledges release notes."""
         self.digest = ""
         self.steps: list[dict[str, Any]] = []
-        """Of the last plan that was made, which is also what `PawlRun` runs."""
+        """The steps of the most recent plan, which is the plan that `PawlRun` runs."""
 
     def __call__(self, *words: str, ok: tuple[int, ...] = (0,)) -> str:
         done = self.ended(*words)
@@ -94,8 +93,11 @@ class Pawl:
     def once(
         self, well: Callable[[subprocess.CompletedProcess[str]], bool], *words: str
     ) -> subprocess.CompletedProcess[str]:
-        """The command's end, once it is as it should be: it reads a cluster in which an election,
-        a probe that timed out or pods that start may be met, and says so."""
+        """Repeat a command until its result satisfies `well`, and return that result.
+
+        A command can fail temporarily because of a leader election, a probe timeout or pods that
+        are starting.
+        """
         end = time.monotonic() + SETTLES
         while not well(done := self.ended(*words)):
             assert time.monotonic() < end, _told(words, done)
@@ -103,8 +105,11 @@ class Pawl:
         return done
 
     def status(self) -> Any:
-        """What `pawl status -o json` tells, complete or not. It is read in this process: to start
-        another takes longer than the reading, and tests look hundreds of times."""
+        """Return the output of `pawl status -o json`, which may be incomplete.
+
+        The status is read inside the test process, because starting a process takes longer than the
+        read and tests poll hundreds of times.
+        """
 
         async def read() -> ClusterState:
             async with open_session(self.config) as session:
@@ -113,7 +118,7 @@ class Pawl:
         return json.loads(msgspec.json.encode(anyio.run(read)))
 
     def whole(self) -> Any:
-        """The same, once all of it could be read."""
+        """Wait until the entire cluster state can be read, and return it."""
         end = time.monotonic() + SETTLES
         while (seen := self.status())["unread"]:
             assert time.monotonic() < end, seen["unread"]
@@ -127,20 +132,24 @@ class Pawl:
         return json.loads(self(*words, "-o", "json", ok=ok))
 
     def plan(self, *words: str, approve: Sequence[str] | None = None) -> str:
-        """Make a plan, as soon as the cluster is well enough for it, and give all its approvals (or
-        those named); returns the digest. Notes that only a person can judge are acknowledged."""
+        """Create a plan as soon as the cluster is healthy enough, approve it, and return its
+        digest.
+
+        Grants the approvals in `approve`, or all approvals by default. Also acknowledges the
+        release notes that require manual review.
+        """
         out = self.config.parent / f"plan-{time.monotonic_ns()}.json"
 
         def well(done: subprocess.CompletedProcess[str]) -> bool:
             notes = re.findall(r"PAWL-K001 release note (\S+)", done.stdout + done.stderr)
             if notes:
                 acks = [word for note in notes for word in ("--ack", note)]
-                told = ("--by", "lab", "--note", "nothing of it here")
-                self("changelog", *self.minors, *acks, *told, ok=(0, 2, 3))
+                ack_options = ("--by", "lab", "--note", "nothing of it here")
+                self("changelog", *self.minors, *acks, *ack_options, ok=(0, 2, 3))
             return done.returncode not in NOT_YET
 
-        made = self.once(well, "plan", *words, "--out", str(out))
-        assert made.returncode == 0, _told(words, made)
+        result = self.once(well, "plan", *words, "--out", str(out))
+        assert result.returncode == 0, _told(words, result)
         plan = json.loads(out.read_text())
         self.digest, self.steps = str(plan["digest"]), plan["steps"]
         if approve is None:
@@ -153,7 +162,7 @@ class Pawl:
         return msgspec.convert(self.json("report", *run, ok=(0, 1, 3))["measured"], Measured)
 
     def run(self, *words: str, ok: tuple[int, ...] = (0,)) -> str:
-        """`pawl run` to its end; returns its last sentence (the reason of its end)."""
+        """Run `pawl run` to completion, and return the reason that the run ended."""
         run = PawlRun(self, "--no-probe", *words)
         code = run.finish()
         assert code in ok, f"ended with {code}\n{run.said()}"
@@ -161,8 +170,8 @@ class Pawl:
 
 
 def _told(words: Sequence[str], done: subprocess.CompletedProcess[str]) -> str:
-    said = f"{done.stdout[-3000:]}\n{done.stderr}"
-    return f"pawl {' '.join(words)} ended with {done.returncode}\n{said}"
+    output = f"{done.stdout[-3000:]}\n{done.stderr}"
+    return f"pawl {' '.join(words)} ended with {done.returncode}\n{output}"
 
 
 def held(event: Event) -> bool:
@@ -173,7 +182,8 @@ class PawlRun:
     """A `pawl run` in the background."""
 
     def __init__(self, pawl: Pawl, *words: str, hold: Sequence[str] = ()) -> None:
-        """`hold`: instants such as "before stop etcd-1/" (when, effect, start of its target)."""
+        """Start the run. `hold` lists breakpoints such as "before stop etcd-1/" (see
+        held_run.py)."""
         if hold:
             command = [sys.executable, str(HELD), str(pawl.config), pawl.digest, *hold]
         else:
@@ -207,7 +217,8 @@ class PawlRun:
         self.errors.extend(self.process.stderr)
 
     def events(self, timeout: float = HANG) -> Iterator[Event]:
-        """Events until the process ends; TimeoutError after `timeout` seconds in all."""
+        """Yield events until the process exits. Raise TimeoutError after `timeout` seconds in
+        total."""
         end = time.monotonic() + timeout
         while True:
             try:
@@ -216,7 +227,7 @@ class PawlRun:
                 self.kill()
                 raise TimeoutError(f"no end after {timeout} s; last: {self.seen[-3:]}") from None
             if line is None:
-                self._lines.put(None)  # for whoever reads on
+                self._lines.put(None)  # for later readers
                 self.process.wait(HANG)
                 self._complaints.join(HANG)
                 return
@@ -225,40 +236,44 @@ class PawlRun:
             yield event
 
     def kill_at(self, chosen: Callable[[Event], bool]) -> Event | None:
-        """SIGKILL at the first event that `chosen` accepts; None if the run ended before."""
+        """Send SIGKILL at the first event that matches `chosen`; return it, or None if the run
+        ended."""
         found = self.meets(chosen)
         if found is not None:
             self.kill()
         return found
 
     def meets(self, chosen: Callable[[Event], bool]) -> Event | None:
-        """Read on until an event that `chosen` accepts, None if the run ended before; the run goes
-        on meanwhile."""
+        """Return the next event that matches `chosen`, or None if the run ends first.
+
+        The run continues in the meantime.
+        """
         return next((event for event in self.events() if chosen(event)), None)
 
     def until(self, chosen: Callable[[Event], bool]) -> Event:
-        """As `meets`, where the run must come there."""
+        """Return the next event that matches `chosen`, and fail the test if the run ends first."""
         found = self.meets(chosen)
-        assert found is not None, f"the run ended before\n{self.said()}"
+        assert found is not None, f"the run ended before the expected event\n{self.said()}"
         return found
 
     def until_held(self) -> Event:
-        """Read on until the run stands still at the next instant of `hold`."""
+        """Wait until the run pauses at the next breakpoint in `hold`."""
         return self.until(held)
 
     def go(self, word: str = "go") -> None:
-        """Let a held run go on; "clock 3600" sets its clock forward meanwhile."""
+        """Resume a paused run, or send a command such as "clock 3600" to advance its clock."""
         assert self.process.stdin is not None
         self.process.stdin.write(f"{word}\n")
         self.process.stdin.flush()
 
     def why(self) -> str:
-        """The sentence with which it ended: of its last event, or of its error."""
+        """Return the reason that the run ended, from its final event or its error output."""
         ends = [str(e["why"]) for e in self.seen if e["event"] == "run-ended"]
         return ends[-1] if ends else "".join(self.errors).strip()
 
     def done(self, *effects: str) -> list[str]:
-        """Targets of these effects (none named: of all) that it has done."""
+        """Return the targets of the completed effects with these names, or of all effects by
+        default."""
         return [
             str(e["target"])
             for e in self.seen
@@ -266,8 +281,10 @@ class PawlRun:
         ]
 
     def told(self) -> str:
-        """Every sentence with which it waited, and that of its end: where two causes are true, the
-        one that is met first, or last, is chance."""
+        """Return all of the run's wait reasons, followed by the reason that it ended.
+
+        When two causes apply, the order in which the run reports them is not deterministic.
+        """
         waits = [str(e["why"]) for e in self.seen if e["event"] == "waiting"]
         return "\n".join([*waits, self.why()])
 
@@ -281,6 +298,6 @@ class PawlRun:
         return self.process.returncode
 
     def said(self) -> str:
-        """All that it told, for an assertion's message."""
+        """Return the last 15 events and the error output, for use in an assertion message."""
         tail = "\n".join(json.dumps(e) for e in self.seen[-15:])
         return f"{tail}\n{''.join(self.errors)}"

@@ -1,6 +1,7 @@
-"""Real etcd, kube-apiserver and HAProxy on loopback, for the prober's own tests and drain studies.
+"""Runs real etcd, kube-apiserver and HAProxy on loopback for prober tests and drain experiments.
 
-Binaries come from the artefact cache. Everything lives in one directory and ends with `Rig.close`.
+Binaries come from the artifact cache. All files are in one directory, and `Rig.close` stops all
+processes.
 """
 
 from __future__ import annotations
@@ -30,11 +31,11 @@ from support_ports import free_ports
 ETCD_ADDRESSES = tuple(f"127.0.1.{i + 1}" for i in range(7))
 DAY = datetime.timedelta(days=1)
 STARTS = 300.0
-"""Seconds until a program answers, or has ended: a few on an idle machine."""
+"""Seconds allowed for a process to start or stop. On an idle host this takes a few seconds."""
 
 
 class Authority:
-    """A throw-away CA; every certificate is good for the rig's loopback addresses."""
+    """A temporary CA whose certificates are valid for the test cluster's loopback addresses."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -127,7 +128,7 @@ class Rig:
         )
 
     def end(self, name: str, timeout: float = STARTS) -> float:
-        """SIGTERM and wait; seconds that it took."""
+        """Send SIGTERM to a process, wait for it to exit, and return the elapsed seconds."""
         began = time.monotonic()
         process = self.running.pop(name)
         process.terminate()
@@ -143,7 +144,7 @@ class Rig:
             f"https://{self.addresses[i]}:{p}" for p in (self.client_port, self.peer_port)
         )
         files = [f"{pki}/server.crt", f"{pki}/server.key", f"{pki}/ca.crt"]
-        # No disk is waited for: what stalls here is to be what the test stops.
+        # Disable fsync, so that the only stalls are those that the test causes.
         flags = [f"--name=e{i}", f"--data-dir={self.directory}/e{i}", "--unsafe-no-fsync"]
         flags += [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
         flags += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
@@ -180,7 +181,7 @@ class Rig:
         self.spawn(f"api-{i}", [str(program), *flags])
 
     def wait_ready(self, i: int, timeout: float = STARTS) -> None:
-        """`/readyz` says ok at the server's own address."""
+        """Wait until `/readyz` returns ok at the API server's own address."""
         pki = self.pki.directory
         url = f"https://127.0.0.1:{self.api_ports[i]}/readyz"
         argv = ["curl", "-sf", "-m", "2", "--cacert", f"{pki}/ca.crt", url]
@@ -255,7 +256,7 @@ class Rig:
                 "client_port": self.client_port,
             },
             "api": {"endpoint": server, "kubeconfig": str(self.directory / "kubeconfig")},
-            # What is lost is told at once; what is late on a busy machine is not lost.
+            # Real failures are reported immediately; slow responses on a busy host must not count.
             "probes": {"deadline": 60},
         }
         self.config = msgspec.convert(config, Config)
@@ -281,6 +282,6 @@ def wait_for_port(port: int, host: str = "127.0.0.1", timeout: float = STARTS) -
 
 
 def binary(component: str, version: str) -> Path:
-    """The real program, fetched into the cache when it is not there."""
+    """Return the path of a real binary, downloading it into the cache if necessary."""
     artifact = asyncio.run(artifact_store(LAB_ARTIFACTS).resolver.fetch(component, version))
     return next(f.path for f in artifact.files if f.name == component)

@@ -1,7 +1,7 @@
-"""A real etcd, two real API servers and a controller-manager, with audit log and SSH.
+"""Runs a real etcd, two API servers and a controller manager, with audit logging and SSH.
 
-The first API server writes an audit log, the second none. APIs that 1.37 removes and that are off
-by default are switched on, so that something can be called that really goes away.
+Only the first API server writes an audit log. APIs that are disabled by default and removed in 1.37
+are enabled, so that tests can call an API that really is removed.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from support_pki import Authority
 
 KUBERNETES, ETCD = "1.36.0", "3.5.33"
 STARTS = 300.0
-"""Seconds until a program of the rig answers: a few on an idle machine."""
+"""Seconds allowed for a process to start. On an idle host this takes a few seconds."""
 SERVERS = {"cp-1": "127.0.0.1", "cp-2": "127.0.0.2"}
 POLICY = """\
 apiVersion: audit.k8s.io/v1
@@ -101,7 +101,7 @@ class Rig:
             time.sleep(0.2)
 
     def _flags(self, name: str, address: str) -> list[str]:
-        """What every API server of the rig is started with."""
+        """Return the flags that all API servers share."""
         crt, key = self.server_pair
         return [
             f"--etcd-servers=https://127.0.0.1:{self.client}",
@@ -118,7 +118,7 @@ class Rig:
 
     @contextmanager
     def newer(self, version: str, address: str, *flags: str) -> Iterator[None]:
-        """One more API server, of another release, on the same etcd."""
+        """Run an additional API server of another version against the same etcd."""
         binary = binaries("kube-apiserver", version, self.directory / f"bin-{version}")
         self._spawn(version, [binary / "kube-apiserver", *self._flags(version, address), *flags])
         process = self._processes[-1]
@@ -190,7 +190,7 @@ class Rig:
         return path
 
     def config(self, ssh: Any) -> Path:
-        """pawl.yaml of this cluster."""
+        """Write the pawl.yaml for this cluster and return its path."""
         d = self.directory
         path = d / "pawl.yaml"
         path.write_text(
@@ -240,7 +240,7 @@ def rig(directory: Path) -> Iterator[Rig]:
         yield made
 
 
-if __name__ == "__main__":  # by hand: python tests/lab/scan_rig.py DIRECTORY
+if __name__ == "__main__":  # manual use: python tests/lab/scan_rig.py DIRECTORY
     with rig(Path(sys.argv[1])) as running:
         print(running.directory / "pawl.yaml", socket.gethostname(), flush=True)
         time.sleep(float(sys.argv[2]))

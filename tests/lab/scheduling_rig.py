@@ -1,8 +1,8 @@
-"""A real etcd, API server, controller-manager and scheduler on loopback, and pretended kubelets.
+"""Runs a real etcd, API server, controller manager and scheduler on loopback, with fake kubelets.
 
-What decides over pods is real: the disruption controller, ReplicaSets, the scheduler. What runs
-them is not: every pod that has a node is reported as Ready, and one that is deleted is gone at
-once. Needs no root, and the binaries of the artefact cache.
+The disruption controller, the ReplicaSet controller and the scheduler are real. The fake kubelets
+mark every scheduled pod as Ready and remove deleted pods immediately. This module uses binaries
+from the artifact cache and does not require root.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ CONTROLLERS = (
 )  # fmt: skip
 POLL = 0.1
 STARTS = 300.0
-"""Seconds until a program answers, or pods are where they belong: a few on an idle machine."""
+"""Seconds allowed for a process to start or for pods to be scheduled; a few on an idle host."""
 
 
 def binary(component: str, version: str, into: Path) -> Path:
@@ -55,7 +55,7 @@ def binary(component: str, version: str, into: Path) -> Path:
 
 @contextmanager
 def control_plane() -> Iterator[Path]:
-    """The programs are up; yields a kubeconfig."""
+    """Start the control plane components and yield the path of a kubeconfig."""
     with tempfile.TemporaryDirectory(prefix="rig-") as made:
         d = Path(made)
         pki = Authority(d / "pki")
@@ -137,7 +137,7 @@ def _wait_for(port: int, d: Path, server: subprocess.Popen[bytes]) -> None:
 
 
 class Cluster:
-    """Applies manifests and plays the kubelets. Use `async with`."""
+    """Applies manifests and simulates the kubelets. Use it with `async with`."""
 
     def __init__(self, kubeconfig: Path) -> None:
         endpoint = yaml.safe_load(kubeconfig.read_text())["clusters"][0]["cluster"]["server"]
@@ -177,7 +177,7 @@ class Cluster:
             await self.client.send("PATCH", f"{path}/status", body, dict[str, Any], patch=True)
 
     async def apply(self, text: str) -> None:
-        """Objects of the namespace "default", and nodes with their status."""
+        """Create the manifests' objects in the "default" namespace, and set the status of nodes."""
         paths = {
             "Node": "/api/v1/nodes",
             "Pod": "/api/v1/namespaces/default/pods",
@@ -208,5 +208,5 @@ class Cluster:
             found = await holds()
             if found:
                 return found
-            assert time.monotonic() < end, f"not in {seconds:.0f} s: {what}"
+            assert time.monotonic() < end, f"timed out after {seconds:.0f} s: {what}"
             await asyncio.sleep(POLL)

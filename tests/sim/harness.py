@@ -1,4 +1,4 @@
-"""Whole runs in virtual time: plan, run, crash, resume."""
+"""Helpers to plan, run, crash and resume simulated upgrades in virtual time."""
 
 from __future__ import annotations
 
@@ -25,11 +25,12 @@ RUN = "run-1"
 
 
 class Crash(BaseException):
-    """SIGKILL: nothing that the process would have done afterwards happens."""
+    """Simulates SIGKILL: the pawl process stops immediately, without any cleanup."""
 
 
 class Watch:
-    """Counts effects, and crashes before or after the one that it was told."""
+    """An effect hook that records effects and can crash before or after the effect at a given
+    index."""
 
     def __init__(self, crash_at: int = -1, when: str = "") -> None:
         self.effects: list[Effect] = []
@@ -42,20 +43,20 @@ class Watch:
             raise Crash
 
     async def after(self, effect: Effect) -> None:
-        begun = len(self.effects) > self._crash_at
-        if self._when == "after" and begun and effect is self.effects[self._crash_at]:
+        has_started = len(self.effects) > self._crash_at
+        if self._when == "after" and has_started and effect is self.effects[self._crash_at]:
             raise Crash
 
 
 class CutEach:
-    """Cuts before each new effect once, and then after it once."""
+    """An effect hook that crashes once before and once after each distinct effect."""
 
     def __init__(self) -> None:
         self.cut: set[tuple[str, Effect]] = set()
 
     def _cut(self, when: str, effect: Effect) -> None:
         if (effect.name, effect.step) in self.cut:
-            return  # one eviction and one release of each drain stand for all of them
+            return  # one eviction and one release per drain are representative
         if (when, effect) not in self.cut:
             self.cut.add((when, effect))
             if when == "after" and effect.name in ("evict", "release"):
@@ -85,12 +86,12 @@ def planned(cluster: SimCluster, target: Target = UP, **more: Any) -> Plan:
 
 
 def nodes_planned(cluster: SimCluster, target: Target, **more: Any) -> Plan:
-    """As `pawl plan` does it, which looks at the workloads too."""
+    """Build a plan that includes the drain forecast for the workloads, as `pawl plan` does."""
     state, world = cluster.state(), cluster.world
     policy = cluster.config.policy
-    patience = policy.timeouts.eviction
+    eviction_timeout = policy.timeouts.eviction
     moves = forecast_drains(
-        workload_facts(world), state, target, pace=policy.pace, patience=patience
+        workload_facts(world), state, target, pace=policy.pace, patience=eviction_timeout
     )
     return pinned(state, target, cluster.config, evidence=PlanEvidence(moves=moves), **more)
 
@@ -108,7 +109,7 @@ async def drive(
     run: str = RUN,
     wait: bool = True,
 ) -> RunEnded:
-    """One pawl process, from start to end. Whatever happens to it, it keeps to the plan's order."""
+    """Run the plan in one simulated pawl process, and assert that steps ran in dependency order."""
     session = session or cluster.session(holder)
     session.journal.save_plan(plan)
     runner = Runner(
@@ -143,7 +144,7 @@ def resume(cluster: SimCluster) -> None:
 
 
 def versions(cluster: SimCluster) -> dict[str, set[str]]:
-    """What runs, by component."""
+    """Return the set of running versions for each component."""
     state = cluster.state()
     return {
         "etcd": {m.version or "down" for m in state.members},

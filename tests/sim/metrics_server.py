@@ -1,8 +1,8 @@
-"""A metrics server over the simulated cluster: one pod of a workload on each node, with latency,
-errors and CPU that are worse on new nodes when a test says so.
+"""A simulated metrics server that reports latency, errors and CPU usage for one pod per node.
 
-Noise is a function of pod and time, so two runs measure the same. `down` makes the server
-unreachable, `empty` lets it answer with nothing, `takes` is how long a query over a range takes.
+A test can make the metrics worse on upgraded nodes. Noise depends only on the pod and the time, so
+results are reproducible. Set `down` to make the server unreachable, `empty` to return no series,
+and `takes` to delay range queries.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ LATENCY = 0.1
 
 @dataclass(frozen=True)
 class _Ran:
-    """A pod: where, from when until when, and whether its node's kubelet is new."""
+    """A pod's node, its start and end times, and whether the node's kubelet is upgraded."""
 
     node: str
     since: float
@@ -41,30 +41,31 @@ class SimMetrics:
     def __init__(self, world: World, old: str) -> None:
         self.world = world
         self.old = old
-        """The kubelet version that is not new."""
+        """The kubelet version before the upgrade."""
         self.latency_on_new = 1.0
-        """Factor."""
+        """Factor by which latency is multiplied on upgraded nodes."""
         self.worse = ""
-        """Which new nodes have it, by the beginning of their names; all of them."""
+        """Name prefix of the upgraded nodes that have the higher latency. Empty matches all
+        nodes."""
         self.since = 1.0
-        """From when on the old pods are there, and measured."""
+        """The time at which the original pods started and their metrics begin."""
         self.down = False
         self.back_at = 0.0
-        """Until then it is down too."""
+        """The server is unreachable until this time."""
         self.empty = False
         self.takes = 0.0
-        """Seconds."""
+        """Duration of a range query, in seconds."""
         self.queries = 0
         self._ran: dict[str, _Ran] = {}
 
     def _pods(self) -> dict[str, _Ran]:
-        """Every pod that ever was, by name. A node's pod is another as soon as its kubelet is."""
+        """Return all past and current pods by name. Upgrading a kubelet replaces its node's pod."""
         now = self.world.now
-        there = {f"web-{n.name}-{n.kubelet}": n for n in self.world.nodes.values()}
-        for name in self._ran.keys() - there.keys():
+        current = {f"web-{n.name}-{n.kubelet}": n for n in self.world.nodes.values()}
+        for name in self._ran.keys() - current.keys():
             if self._ran[name].until == math.inf:
                 self._ran[name] = replace(self._ran[name], until=now)
-        for name, node in there.items():
+        for name, node in current.items():
             if name not in self._ran:
                 new = node.kubelet != self.old
                 self._ran[name] = _Ran(node=node.name, since=now if new else self.since, new=new)
@@ -92,7 +93,7 @@ class SimMetrics:
             return ()
         if "histogram_quantile(0.99, sum by (instance, le) (rate(etcd_disk_wal" in query:
             return self._line({"instance": "etcd-1"}, start, end, step, lambda at: 0.01)
-        made: list[Series] = []
+        series: list[Series] = []
         for pod, ran in self._pods().items():
             labels = {"namespace": "shop", "pod": pod}
             first, last = max(start, ran.since), min(end, ran.until)
@@ -102,10 +103,10 @@ class SimMetrics:
                     "created_by_kind": "DaemonSet",
                     "created_by_name": "web",
                 }
-                made += self._line(labels, first, last, step, lambda at: 1.0)
+                series += self._line(labels, first, last, step, lambda at: 1.0)
                 continue
-            made += self._line(labels, first, last, step, partial(self._value, query, pod, ran))
-        return tuple(made)
+            series += self._line(labels, first, last, step, partial(self._value, query, pod, ran))
+        return tuple(series)
 
     def _answer(self) -> None:
         if self.down or self.world.now < self.back_at:

@@ -1,8 +1,8 @@
-"""Stories of whole upgrades in virtual time, written down as golden files in tests/golden.
+"""End-to-end upgrade scenarios ("stories") that run in virtual time and produce tests/golden.
 
-Each story gives the files that a user would read: the plan (JSON and text), the lines of the run
-and its report. `make golden` writes them anew; a change to them belongs into a commit that says
-why users shall read something else.
+Each story returns the files that a user would read: the plan (JSON and text), the run's output and
+the report. `make golden` regenerates the files. A commit that changes them should explain why the
+user-facing output changes.
 """
 
 from __future__ import annotations
@@ -42,13 +42,14 @@ QUICK = PolicyConfig(approvals=(), soak=SoakConfig(etcd=60.0, control_plane=60.0
 
 
 def story(tell: Story) -> Story:
-    """Register a story under its function's name, which is also its folder's."""
+    """Register a story under its function name, which is also its directory name in
+    tests/golden."""
     STORIES[tell.__name__] = tell
     return tell
 
 
 class KillBefore:
-    """An effect hook that ends the process before the first effect `name` of a step."""
+    """An effect hook that kills the process before the first effect called `name` in a step."""
 
     def __init__(self, step: str, name: str) -> None:
         self._at = (step, name)
@@ -78,18 +79,18 @@ async def lines(cluster: SimCluster, plan: Plan, run: str = RUN, kill: str = "")
 
 
 def report(cluster: SimCluster, plan: Plan, run: str = RUN) -> str:
-    given = [
+    approval_events = [
         e for e in cluster.journal.events("") if isinstance(e, Approved) and e.digest == plan.digest
     ]
-    events = sorted([*given, *cluster.journal.events(run)], key=lambda e: e.at)
+    events = sorted([*approval_events, *cluster.journal.events(run)], key=lambda e: e.at)
     return markdown.render(report_model.build(plan, events, None))
 
 
 async def landed(cluster: SimCluster, target: Target) -> Files:
-    """Plan, run and report an upgrade that goes as planned."""
+    """Plan and run a successful upgrade, and return the plan, output and report files."""
     plan = nodes_planned(cluster, target)
-    told = await lines(cluster, plan)
-    return {**plan_files(plan), "run.txt": told, "report.md": report(cluster, plan)}
+    output = await lines(cluster, plan)
+    return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
 def everywhere(strategy: str) -> Target:
@@ -98,7 +99,7 @@ def everywhere(strategy: str) -> Target:
     )
 
 
-# -- upgrades that land ---------------------------------------------------------------------------
+# -- successful upgrades --------------------------------------------------------------------------
 
 
 @story
@@ -118,14 +119,14 @@ async def stacked_etcd() -> Files:
 
 @story
 async def made_by_kubeadm() -> Files:
-    """Static pods, which a new kubelet starts anew."""
+    """Upgrade a kubeadm cluster, whose static pods restart when the kubelet is upgraded."""
     cluster = SimCluster(elections=None, policy=QUICK, kubeadm=True, etcd_version="3.6.8")
     return await landed(cluster, UP)
 
 
 @story
 async def one_of_each() -> Files:
-    """A single API server and a single member: their outage is announced."""
+    """Upgrade a single API server and a single etcd member. The plan warns about the downtime."""
     return await landed(
         SimCluster(elections=None, policy=QUICK, etcd=1, control_planes=1, workers=1), UP
     )
@@ -135,8 +136,8 @@ async def one_of_each() -> Files:
 async def two_minors() -> Files:
     cluster = SimCluster(elections=None, policy=QUICK, kubernetes="1.35.0", workers=2)
     plan = planned(cluster, UP, releases={"1.36": "1.36.0"})
-    told = await lines(cluster, plan)
-    return {**plan_files(plan), "run.txt": told, "report.md": report(cluster, plan)}
+    output = await lines(cluster, plan)
+    return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
 @story
@@ -153,12 +154,13 @@ async def nodes_alone() -> Files:
     return await landed(cluster, Target(kubernetes="1.37.0", only=("nodes",)))
 
 
-# -- upgrades that meet something ------------------------------------------------------------------
+# -- interrupted upgrades -------------------------------------------------------------------------
 
 
 @story
 async def approvals() -> Files:
-    """Everything is approved beforehand but the point of no return of etcd, which comes late."""
+    """Grant all approvals early, except for etcd's point of no return, so that the run has to
+    wait."""
     cluster = SimCluster(elections=None, policy=replace(QUICK, approvals=PolicyConfig().approvals))
     plan = nodes_planned(cluster, UP)
     unapproved = io.StringIO()
@@ -169,29 +171,29 @@ async def approvals() -> Files:
     await drive(cluster, plan, wait=False, narrator=PlainLines(plan, set(), waiting))
     approve(cluster, plan, "etcd-last-member")
     resume(cluster)
-    told = f"{unapproved.getvalue()}-- approved but for etcd --\n{waiting.getvalue()}"
-    told += f"-- approved --\n{await lines(cluster, plan)}"
-    return {**plan_files(plan), "run.txt": told, "report.md": report(cluster, plan)}
+    output = f"{unapproved.getvalue()}-- approved but for etcd --\n{waiting.getvalue()}"
+    output += f"-- approved --\n{await lines(cluster, plan)}"
+    return {**plan_files(plan), "run.txt": output, "report.md": report(cluster, plan)}
 
 
 @story
 async def killed_and_resumed() -> Files:
     cluster = SimCluster(elections=None, policy=QUICK)
     plan = nodes_planned(cluster, UP)
-    told = await lines(cluster, plan, kill="etcd/3.6.14/swap/etcd-3 start")
-    told += await lines(cluster, plan, kill="control-plane/1.37.0/swap/cp-2 start")
-    told += await lines(cluster, plan)
-    return {"run.txt": told, "report.md": report(cluster, plan)}
+    output = await lines(cluster, plan, kill="etcd/3.6.14/swap/etcd-3 start")
+    output += await lines(cluster, plan, kill="control-plane/1.37.0/swap/cp-2 start")
+    output += await lines(cluster, plan)
+    return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
 @story
 async def a_binary_that_is_never_ready() -> Files:
-    """The new API server never serves: the old one is brought back, and the run fails."""
+    """Fail the run and restore the old API server when the new version never becomes ready."""
     cluster = SimCluster(elections=None, policy=QUICK)
     cluster.world.never_ready.add(("kube-apiserver", "1.37.0"))
     plan = nodes_planned(cluster, UP)
-    told = await lines(cluster, plan)
-    return {"run.txt": told, "report.md": report(cluster, plan)}
+    output = await lines(cluster, plan)
+    return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
 @story
@@ -210,23 +212,27 @@ async def paused_and_aborted() -> Files:
     await drive(cluster, plan, hook=hook, narrator=PlainLines(plan, set(), out))
     now = cluster.world.now
     cluster.journal.append(Aborted(at=now, run=RUN, why="wrong window.", by="ana"))
-    told = out.getvalue() + await lines(cluster, plan)
-    return {"run.txt": told, "report.md": report(cluster, plan)}
+    output = out.getvalue() + await lines(cluster, plan)
+    return {"run.txt": output, "report.md": report(cluster, plan)}
 
 
 @story
 async def rolled_back() -> Files:
-    """API servers are new and emulate the old minor when somebody decides to go back."""
+    """Roll back while the upgraded API servers still emulate the old minor version."""
     cluster = SimCluster(elections=None, policy=QUICK)
     plan = nodes_planned(cluster, Target(kubernetes="1.37.0", only=("control-plane",)))
-    told = await lines(cluster, plan, kill="control-plane/1.37.0/swap/cp-3 start")
-    back = plan_back(plan, view_of(cluster.journal, RUN), cluster.state(), cluster.config)
-    told += await lines(cluster, back, "run-back")
-    proof = report(cluster, back, "run-back")
-    return {**plan_files(back, "rollback"), "run.txt": told, "report.md": proof}
+    output = await lines(cluster, plan, kill="control-plane/1.37.0/swap/cp-3 start")
+    rollback_plan = plan_back(plan, view_of(cluster.journal, RUN), cluster.state(), cluster.config)
+    output += await lines(cluster, rollback_plan, "run-back")
+    rollback_report = report(cluster, rollback_plan, "run-back")
+    return {
+        **plan_files(rollback_plan, "rollback"),
+        "run.txt": output,
+        "report.md": rollback_report,
+    }
 
 
-# -- upgrades that are refused ---------------------------------------------------------------------
+# -- rejected plans -------------------------------------------------------------------------------
 
 
 def _refusal(state: ClusterState, target: Target = UP) -> str:
@@ -243,33 +249,38 @@ def _first(items: tuple[object, ...], **changes: object) -> tuple[object, ...]:
 
 @story
 async def refused() -> Files:
-    """What each family of checks says when it refuses, all reasons at once."""
+    """Show the error messages of each group of preflight checks, with all reasons listed
+    together."""
     s = facts()
     expired = Certificate(where="/etc/kubernetes/api.crt", subject="api", not_after=s.taken_at - 60)
     budget = DisruptionBudget(
         namespace="shop", name="db", allowed=0, healthy=1, desired_healthy=1, expected=1
     )
-    held = Webhook(name="policy.example", service="policy/webhook", nodes=("worker-1",))
-    sick = _first(s.members, healthy=False, alarms=("NOSPACE",))
-    odd = _first(s.hosts, clock_offset=90.0, disk_free={"/": 1000}, certificates=(expired,))
-    out = _first(s.api_servers, ready=False)
-    lost = _first(s.nodes, ready=False)
+    webhook = Webhook(name="policy.example", service="policy/webhook", nodes=("worker-1",))
+    unhealthy_members = _first(s.members, healthy=False, alarms=("NOSPACE",))
+    faulty_hosts = _first(
+        s.hosts, clock_offset=90.0, disk_free={"/": 1000}, certificates=(expired,)
+    )
+    unready_servers = _first(s.api_servers, ready=False)
+    unready_nodes = _first(s.nodes, ready=False)
     return {
-        "etcd.txt": _refusal(replace(s, members=sick)),
-        "hosts.txt": _refusal(replace(s, hosts=odd)),
-        "control-plane.txt": _refusal(replace(s, api_servers=out)),
-        "nodes.txt": _refusal(replace(s, nodes=lost, budgets=(budget,), webhooks=(held,))),
+        "etcd.txt": _refusal(replace(s, members=unhealthy_members)),
+        "hosts.txt": _refusal(replace(s, hosts=faulty_hosts)),
+        "control-plane.txt": _refusal(replace(s, api_servers=unready_servers)),
+        "nodes.txt": _refusal(
+            replace(s, nodes=unready_nodes, budgets=(budget,), webhooks=(webhook,))
+        ),
         "versions.txt": _refusal(s, Target(kubernetes="1.39.0", etcd="3.4.30")),
     }
 
 
 def told(name: str) -> Files:
-    """Tell one story and return its files by name."""
+    """Run one story and return the contents of its files by file name."""
     return run_virtual(STORIES[name]())  # type: ignore[arg-type]
 
 
 def write(names: list[str]) -> None:
-    """Write the files of these stories anew, of all where none is named."""
+    """Regenerate the golden files of the named stories, or of all stories if `names` is empty."""
     for name in names or STORIES:
         folder = GOLDEN / name
         shutil.rmtree(folder, ignore_errors=True)
