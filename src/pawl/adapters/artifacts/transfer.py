@@ -122,7 +122,7 @@ class Transfer:
             yield response
         except httpx2.RequestError as error:
             raise GivesWay(
-                f"the download of {url} was interrupted ({error or 'no more data arrived'})"
+                f"the download of {url} was interrupted ({str(error) or 'no more data arrived'})"
             ) from error
         finally:
             await response.aclose()

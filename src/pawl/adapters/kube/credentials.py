@@ -145,7 +145,7 @@ class ExecAuth(httpx2.Auth):
             log_exit([plugin.command], None, started)
             raise Unreachable(
                 f"the credential plugin {plugin.command} of the kubeconfig failed: "
-                f"{error or 'timed out'}"
+                f"{str(error) or 'timed out'}"
             ) from error
         log_exit([plugin.command], result.returncode, started)  # its arguments may be secrets
         if result.returncode != 0:
