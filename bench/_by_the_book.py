@@ -1,12 +1,12 @@
-"""Upgrade a kubeadm cluster as the documentation of kubeadm says, word for word.
+"""Upgrade a kubeadm cluster by following the kubeadm documentation exactly.
 
     python bench/_by_the_book.py pawl.yaml 1.37.0
 
-Source: kubernetes.io, "Upgrading kubeadm clusters" and "Upgrading Linux nodes": kubeadm's package,
-`kubeadm upgrade apply` on the first control plane and `kubeadm upgrade node` elsewhere, drain, the
-kubelet's package, its restart, uncordon; one machine after the other. Beyond the words there stand
-only the answer to kubeadm's question, the error of cgroup v1 that is passed over, and the flag with
-which a drain takes pods that have an emptyDir.
+Source: kubernetes.io, "Upgrading kubeadm clusters" and "Upgrading Linux nodes". On each host in
+turn, the script upgrades the kubeadm package, runs `kubeadm upgrade apply` (first control plane
+node) or `kubeadm upgrade node`, drains the node, upgrades and restarts the kubelet, and uncordons
+the node. It deviates only by confirming kubeadm's prompt, ignoring the cgroup v1 preflight error
+and draining pods that use emptyDir volumes.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Book:
         self.planes = self.config.with_role("control-plane")
 
     def on(self, host: HostConfig, line: str) -> None:
-        """Run one line on a host as root, shown before it runs; stops at the first that fails."""
+        """Print a shell command and run it on a host as root. Raise an exception if it fails."""
         print(f"{host.name}# {line}", flush=True)
         subprocess.run(self.ssh(host, shlex.join(["sudo", "sh", "-c", line])), check=True)
 

@@ -1,10 +1,10 @@
-"""Clusters of the lab as environments of one git repository, with the real Terraform core.
+"""Manages lab clusters as environments in a Git repository, using the real Terraform core.
 
-What people do with it, and what the runner of a CI does: for the demo, the benchmark and the lab
-test of upgrades by pull request. A bare repository stands for the forge. A runner takes a new
-checkout for each job; what must outlive it, pawl's state and Terraform's, lies beside.
+The module simulates developers and CI runners for the demo, the benchmark and the lab test of
+upgrades by pull request. A bare repository acts as the Git server. Each CI job uses a new checkout,
+so pawl's and Terraform's state are stored outside of it.
 
-PAWL_TEST_TERRAFORM=tofu takes another program than the core out of the lock file.
+Set PAWL_TEST_TERRAFORM=tofu to use a different binary than the core pinned in the lock file.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ PROGRAMS = {
     "terraform": f'exec {TERRAFORM} "$@"',
     "pawl": f'PYTHONPATH={ROOT}/src exec {sys.executable} -m pawl "$@"',
 }
-"""What a person has installed: Terraform's core, and this checkout's pawl."""
+"""The commands on a developer's PATH: the Terraform core and this checkout's pawl."""
 VERSIONS = "versions.auto.tfvars.json"
 
 
 class Forge:
-    """Everything of it lies below `at`: `forge.git`, the people's `work`, and `state`."""
+    """A Git server (`forge.git`), a developer's clone (`work`) and `state`, all under `at`."""
 
     def __init__(self, at: Path) -> None:
         self.at, self.work = at, at / "work"
@@ -64,24 +64,27 @@ class Forge:
         values: Mapping[str, Any] | None = None,
         **over: Any,
     ) -> None:
-        """Merge a new environment: the cluster of the lab whose pawl.yaml `config` is. `values` are
-        for the variables of another module than the lab's; `over` goes into its own pawl.yaml."""
+        """Merge a new environment for the lab cluster whose pawl.yaml is `config`.
+
+        `values` sets the input variables when `module` is not the lab's module. `over` overrides
+        sections of the environment's pawl.yaml.
+        """
         folder, state = self.work / "envs" / name, self.at / "state" / name
         shutil.copytree(module, folder)
-        told = yaml.safe_load(config.read_text())
-        told["policy"]["timeouts"]["read"] = 60  # people, CI and users share its few cores
+        settings = yaml.safe_load(config.read_text())
+        settings["policy"]["timeouts"]["read"] = 60  # the few cores are shared with CI and probes
         terraform = {"directory": ".", "environment": ["PAWL_*", "PYTHON*"]}
-        told |= {
+        settings |= {
             "state": str(state),
             "machines": {"provider": "terraform", "terraform": terraform},
             "gitops": {"replaces": ["etcd"]},
             **over,
         }
-        (folder / "pawl.yaml").write_text(yaml.safe_dump(told, sort_keys=False))
+        (folder / "pawl.yaml").write_text(yaml.safe_dump(settings, sort_keys=False))
         backend = {"backend": {"local": {"path": str(state / "terraform.tfstate")}}}
         (folder / "backend.tf.json").write_text(json.dumps({"terraform": backend}))
-        members = {h["name"]: h["address"] for h in told["hosts"] if "etcd" in h["roles"]}
-        fixed = values or {"lab": told["cluster"], "members": members}
+        members = {h["name"]: h["address"] for h in settings["hosts"] if "etcd" in h["roles"]}
+        fixed = values or {"lab": settings["cluster"], "members": members}
         (folder / "cluster.auto.tfvars.json").write_text(json.dumps(fixed))
         self.write(name, etcd)
         self.git("add", "--all")
@@ -89,12 +92,12 @@ class Forge:
         self.git("push", "--quiet", "origin", "HEAD:main")
 
     def write(self, name: str, etcd: str) -> None:
-        """Change the one line."""
+        """Set the environment's etcd version in the working copy."""
         file = self.work / "envs" / name / VERSIONS
         file.write_text(json.dumps({"etcd": etcd}, indent=2) + "\n")
 
     def merge(self, name: str, etcd: str) -> None:
-        """Merge that change, as if somebody had reviewed it."""
+        """Commit and push a new etcd version, as if a reviewed pull request had been merged."""
         self.write(name, etcd)
         self.git("commit", "--quiet", "--all", f"--message={name}: etcd {etcd}", by="ben")
         self.git("push", "--quiet", "origin", "HEAD:main")

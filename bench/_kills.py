@@ -1,4 +1,4 @@
-"""Kill a command again and again until one has done all the work, and tell what was done twice."""
+"""Kills and restarts a command until it completes, and reports any work that was repeated."""
 
 from __future__ import annotations
 
@@ -25,43 +25,43 @@ def killed(
     longest: float,
     below: Callable[[int], Iterable[int]] | None = None,
 ) -> int:
-    """Start the command until one ends by itself, and return how many were killed before.
+    """Restart the command until it exits normally, and return the number of kills.
 
-    Each of the first `kills` gets SIGKILL at a random moment of the first `longest` seconds of its
-    work, every second one together with the processes that `below` finds. Prints in which step each
-    was. Work begins with the first event: on a busy machine it takes a minute to get there.
+    Each of the first `kills` attempts receives SIGKILL at a random time within `longest` seconds of
+    its first journal event (which can take a minute on a busy host). Every second kill includes the
+    child processes that `below` returns. Prints the step that each kill interrupted.
     """
     print("| killed | after (s) | with all it had started | in step |")
     print("| --- | --- | --- | --- |")
     for number in count(1):
         after = chosen.uniform(0, longest) if number <= kills else None
-        whole = below is not None and number % 2 == 0
+        kill_children = below is not None and number % 2 == 0
         before = len(events())
         job = start()
         while job.poll() is None and len(events()) == before:
             sleep(0.2)
         try:
-            said, _ = job.communicate(timeout=after)
+            output, _ = job.communicate(timeout=after)
         except subprocess.TimeoutExpired:
-            for pid in [job.pid, *(below(job.pid) if below and whole else ())]:
+            for pid in [job.pid, *(below(job.pid) if below and kill_children else ())]:
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             job.wait()
             step = next((s for e in reversed(events()) if (s := getattr(e, "step", ""))), "")
-            where = f"{after:.1f} | {'yes' if whole else 'no'} | {step or 'before the run'}"
+            where = f"{after:.1f} | {'yes' if kill_children else 'no'} | {step or 'before the run'}"
             print(f"| {number} | {where} |", flush=True)
             continue
         if job.returncode:
-            raise RuntimeError(said)
+            raise RuntimeError(output)
         return number - 1
     raise AssertionError("unreachable")
 
 
 def twice(events: Iterable[AnyEvent]) -> list[str]:
-    """Return the steps, and the changes within a step, that the journal has as done repeatedly.
+    """Return the steps and effects that the journal records as completed more than once.
 
-    Two kinds may be: a snapshot that was not proven before the kill is no backup, and is taken
-    again; an API server that was drained and not stopped serves meanwhile, and is drained again.
+    Two repetitions are allowed. A snapshot that was not verified before the kill is taken again. An
+    API server that was drained but not stopped serves traffic in the meantime and is drained again.
     """
     done = Counter(
         e.step if isinstance(e, StepDone) else f"{e.step}: {e.effect} {e.target}"

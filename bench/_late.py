@@ -1,4 +1,4 @@
-"""Tell during what requests failed or were slow."""
+"""Attributes slow and failed requests to the operation that was in progress."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from pawl.report.evidence import AnyRecord, Request
 from pawl.report.measured import INTERNAL
 
 SLOW = 300.0
-"""Milliseconds from which a request is told."""
+"""Latency in milliseconds above which a request is reported as slow."""
 
 
 def late(records: Iterable[AnyRecord], begun: Sequence[tuple[float, str]]) -> list[dict[str, Any]]:
-    """Return a row for each thing during which users' requests were slow or failed, and each way in
-    which they were. `begun`: when each thing began, in order of time."""
+    """Return a row of slow and failed user requests for each operation, lane and cause.
+
+    `begun` lists the start time and name of each operation, in chronological order.
+    """
     times = [at for at, _ in begun]
     found: dict[tuple[str, str, str], list[Request]] = {}
     for r in records:
@@ -37,7 +39,7 @@ def late(records: Iterable[AnyRecord], begun: Sequence[tuple[float, str]]) -> li
 
 
 def table(rows: Sequence[dict[str, Any]]) -> str:
-    """Return the rows as Markdown; "" where there are none."""
+    """Format the rows as a Markdown table, or return "" if there are none."""
     if not rows:
         return ""
     lines = [list(rows[0]), ["---"] * len(rows[0]), *(list(r.values()) for r in rows)]

@@ -1,8 +1,7 @@
-"""What moving does to pods, seen from outside by watches: pure bookkeeping over their events.
+"""Computes the impact of workload moves on pods from watch events, without any I/O.
 
-Feed each event with the moment at which it came; the figures are those of the whole stretch. A pod
-counts as Ready while its condition says so and nobody has asked it to end, which is when a Service
-stops sending it anything new.
+Pass in each event with its arrival time; the results cover the whole measurement. A pod counts as
+serving while it is Ready and not terminating, which is when a Service sends it new connections.
 """
 
 from __future__ import annotations
@@ -20,11 +19,11 @@ class Pod:
     ready: bool = False
     leaving: bool = False
     new: bool = False
-    """Made after the measurement began."""
+    """Whether the pod was created after the measurement started."""
     began: float = 0.0
     ready_at: float | None = None
     asked_at: float | None = None
-    """When it was asked to end."""
+    """The time at which the pod's deletion was requested."""
     ended: bool = False
 
     @property
@@ -34,8 +33,14 @@ class Pod:
 
 @dataclass
 class Movement:
-    """`old`: nodes that go. `desired`: app -> replicas. `budgets`: app -> healthy pods it asks for.
-    `surging`: apps that can surge. Apps are told by the label `app`."""
+    """Pod availability statistics for a workload move. Apps are identified by the `app` label.
+
+    Attributes:
+        old: The nodes being removed.
+        desired: The desired number of replicas, by app.
+        budgets: The number of healthy pods that the PDB requires, by app.
+        surging: The apps that support surge pods.
+    """
 
     old: frozenset[str]
     desired: dict[str, int]
@@ -44,32 +49,34 @@ class Movement:
     began: float
     pods: dict[str, Pod] = field(default_factory=dict)
     missing: dict[str, float] = field(default_factory=lambda: defaultdict(float))
-    """app -> pod-seconds of desired − ready."""
+    """Pod-seconds of missing replicas (desired minus ready), by app."""
     gaps: list[tuple[float, float, str]] = field(default_factory=list)
-    """(from, until, app): moments in which pods were missing."""
+    """(start, end, app) for each interval in which replicas were missing."""
     breaches: list[str] = field(default_factory=list)
     back: list[str] = field(default_factory=list)
-    """Moves onto an old node."""
+    """The pods that were rescheduled onto an old node."""
     peak: int = 0
     seconds: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
-    """app -> each new pod's time from its first sight to Ready."""
+    """Seconds from each new pod's first event until it was Ready, by app."""
     ends: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
-    """app -> each old pod's time from being asked to end until its containers have. The object may
-    outlive them, and the machine too."""
+    """Seconds from each old pod's deletion request until its containers exited, by app.
+
+    The pod object and its node can outlive the containers.
+    """
     moving: int = 0
     starts: int = 0
     _at: float = 0.0
     _breached: set[str] = field(default_factory=set)
 
     def first(self, items: list[dict[str, Any]]) -> None:
-        """The pods that are there when it begins."""
+        """Record the pods that exist at the start of the measurement."""
         self._at = self.began
         for item in items:
             self._take(self.began, item, new=False)
         self.moving = sum(p.node in self.old and p.app in self.desired for p in self.pods.values())
 
     def event(self, at: float, kind: str, item: dict[str, Any]) -> None:
-        """One event of the watch ("ADDED", "MODIFIED", "DELETED")."""
+        """Process one watch event ("ADDED", "MODIFIED" or "DELETED")."""
         self.until(at)
         if kind == "DELETED":
             if (gone := self.pods.pop(item["metadata"]["uid"], None)) is not None:
@@ -79,7 +86,7 @@ class Movement:
         self._look(at)
 
     def until(self, at: float) -> None:
-        """Time passes with the pods as they are."""
+        """Advance the time to `at` with no pod changes, accumulating missing replicas."""
         span, self._at = max(0.0, at - self._at), max(at, self._at)
         for app, wanted in self.desired.items():
             short = max(0, wanted - self.serving(app))
@@ -131,11 +138,11 @@ class Movement:
                 )
             (self._breached.add if healthy < least else self._breached.discard)(app)
 
-    # -- the figures
+    # -- results
 
     @property
     def dip(self) -> float:
-        """Pod-seconds that were missing of what can surge."""
+        """Return the pod-seconds of missing replicas for apps that support surge pods."""
         return sum(s for app, s in self.missing.items() if app in self.surging)
 
     @property

@@ -1,6 +1,7 @@
-"""Measures a stretch of a lab's life from outside: pods by watches, users by requests.
+"""Measures a lab externally: pod availability with watches, and user impact with requests.
 
-`Measurement` runs on a thread of its own with its own connections; nothing of it asks pawl.
+`Measurement` runs in its own thread with its own connections, and does not depend on pawl's
+reports.
 """
 
 from __future__ import annotations
@@ -26,21 +27,19 @@ from pawl.lab.roles.load_balancer import NODE_PORTS
 
 NAMESPACE = workloads.NAMESPACE
 SOLO, ECHO, REDIS = 30090, 30091, 30092
-"""NodePorts of what is added for the measurement."""
+"""NodePorts of the Services that are added for the measurement."""
 RATE = 8.0
-"""Requests a second of each lane: the lab shares its cores with them."""
+"""Requests per second in each lane. The rate is low because the lab shares the same CPU cores."""
 SOCKETS = 3
 BEAT, STILL = 0.1, 1.0
-"""Seconds between two beats of the measurement's own heart, and how late one is that shows that
-nobody ran: other tenants have the cores."""
+"""The heartbeat interval, and the heartbeat delay that indicates CPU starvation, in seconds."""
 AFTERMATH = 5.0
-"""Seconds in which what was late then is found out: three readiness probes, 1 s apart."""
+"""Seconds for which a stall can still have effects: three readiness probes, 1 s apart."""
 PODS = f"/api/v1/namespaces/{NAMESPACE}/pods"
 
 
 def fixtures() -> list[workloads.Object]:
-    """One application of a single replica whose budget never allows an eviction, and doors for the
-    users that come without the lab's balancer."""
+    """Return a single-replica app whose PDB blocks all evictions, and direct NodePort Services."""
     solo = workloads._deployment("solo", 1, {})
     solo["spec"]["template"]["spec"]["containers"][0]["image"] = "pawl.lab/web:1"
     budget = workloads._budget("solo")
@@ -62,8 +61,8 @@ def _door(name: str, app: str, port: int, target: int) -> workloads.Object:
 
 
 class Api:
-    """The lab's API with its administrator's certificate, blocking. It is asked again while the one
-    API server has no answer, or its balancer takes it for down."""
+    """A blocking admin client for the lab's API that retries while the API server is
+    unavailable."""
 
     def __init__(self, lab: Lab) -> None:
         pki: Path = lab.pki.directory
@@ -95,7 +94,7 @@ class Api:
             self("PATCH", workloads.place(item), item)
 
     def settled(self, seconds: float = SERVES) -> None:
-        """Until every Deployment and StatefulSet of the namespace has all its pods Ready."""
+        """Wait until all pods of the namespace's Deployments and StatefulSets are Ready."""
         end = time.monotonic() + seconds
         while True:
             found = [
@@ -110,14 +109,17 @@ class Api:
             time.sleep(0.3)
 
     def doors_open(self, seconds: float = SERVES) -> None:
-        """Until each pod is reached at its node's door. A node is Ready, and its pods
-        too, a moment before its kube-proxy knows them: what is refused then is no move's doing."""
+        """Wait until each pod is reachable through its node's NodePort.
+
+        A node and its pods become Ready shortly before kube-proxy routes to them. Connections
+        refused in that interval are not caused by a workload move.
+        """
         end = time.monotonic() + seconds
         for app, port in (("solo", SOLO), ("web", ECHO), ("redis", REDIS)):
             for pod in self("GET", f"{PODS}?labelSelector=app={app}")["items"]:
                 door = (pod["status"]["hostIP"], port)
                 while not _taken(door):
-                    assert time.monotonic() < end, f"{app}: nobody answers at {door}"
+                    assert time.monotonic() < end, f"{app}: cannot connect to {door}"
                     time.sleep(0.1)
 
 
@@ -139,8 +141,7 @@ def _rolled(item: dict[str, Any]) -> bool:
 
 
 class Measurement:
-    """Between `start` and `stop` everything is watched; then `movement`, `lanes` and `redis` hold
-    what was seen."""
+    """Observes the lab from `start` to `stop`. Results are in `movement`, `lanes` and `redis`."""
 
     def __init__(self, lab: Lab, api: Api, old: Sequence[str], surging: Sequence[str]) -> None:
         self._lab, self._api = lab, api
@@ -154,9 +155,9 @@ class Measurement:
         self.lanes = {n: Lane(n) for n in ("web", "backend", "solo", "websocket")}
         self.redis = Redis()
         self.holes = 0
-        """Times that a watch ended and had to go on; nothing is missed by that."""
+        """The number of times that a watch ended and was resumed. No events are lost."""
         self.still: list[tuple[float, float]] = []
-        """(from, until): this machine stood still, and with it all that it measures."""
+        """(start, end) of each interval in which the host, and therefore the lab, was stalled."""
         items = [
             i
             for kind in ("deployments", "statefulsets")
@@ -195,7 +196,7 @@ class Measurement:
     def _run(self) -> None:
         try:
             self._loop.run_until_complete(self._watch())
-        except BaseException as error:  # told by `stop`, on the caller's thread
+        except BaseException as error:  # `stop` raises it in the caller's thread
             self._error = error
         finally:
             self._ready.set()
@@ -246,7 +247,8 @@ class Measurement:
             last = now
 
     def stood_still(self, began: float, ended: float) -> bool:
-        """Whether what happened then proves nothing: this machine stood still, or had just."""
+        """Return whether the interval overlaps or closely follows a host stall, which invalidates
+        it."""
         return any(began < to + AFTERMATH and ended > at for at, to in self.still)
 
     async def _events(
@@ -289,7 +291,8 @@ class Measurement:
         return lambda: [(address, NODE_PORTS[name])]
 
     def _door(self, app: str, port: int, cut: int = 0) -> Callable[[], Sequence[tuple[str, int]]]:
-        """Nodes with a pod that serves; with one that is leaving where none does."""
+        """Return a function that lists nodes with a serving pod, falling back to terminating
+        pods."""
 
         def targets() -> Sequence[tuple[str, int]]:
             pods = [p for p in self.movement.pods.values() if p.app == app and p.ready]

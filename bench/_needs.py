@@ -1,8 +1,8 @@
-"""What the programs of an upgrade need by themselves: seconds for each kind of pawl's steps.
+"""Measures the minimum duration of each step type, as a baseline for pawl's overhead.
 
-Each is done on an upgraded lab with a tight loop instead of pawl, as quickly as it can be done
-without losing a request: the same stops, starts, drains and boots, no plan, no fence, no journal
-and no second look. Where three can be done, the median of three counts.
+Each operation runs on an upgraded lab in a tight loop, as fast as possible without failing a
+request. The stops, starts, drains and boots are the same as pawl's, but there is no plan, fencing,
+journal or verification. Where an operation can run three times, the median is used.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from pawl.probes import kubeconfig
 Command = Callable[[HostConfig, str], list[str]]
 POLL = 0.02
 MONITOR_TICK = 4.0
-"""etcd's leader looks at its members' versions every 4 s; nothing makes it look sooner."""
+"""The etcd leader checks its members' versions every 4 s, and this cannot be triggered earlier."""
 PROVIDER = "app=redis"
-"""Labels of the pods that others depend on."""
+"""Label selector for the pods that other pods depend on."""
 SETS = (
     "go-template={{range .items}}-n {{.metadata.namespace}} {{.kind}}/{{.metadata.name}}\n{{end}}"
 )
@@ -54,7 +54,7 @@ class Needs:
         self.control = config.with_role("control-plane")
 
     def answers(self, host: HostConfig, port: int, path: str) -> None:
-        """Until the component answers 200 at its own address."""
+        """Wait until the component returns HTTP 200 at its own address."""
         access = kubeconfig.load(Path(self.config.api.kubeconfig), f"https://{host.address}:{port}")
         access.context.set_alpn_protocols(["http/1.1"])
         self.until_200(host, port, path, access.context)
@@ -98,7 +98,8 @@ class Needs:
         self.answers(host, PORTS[component], "/healthz")
 
     def stage(self, host: HostConfig, component: str) -> None:
-        """The component's binaries over SSH to the host, and their checksum there."""
+        """Time copying the component's binaries to the host over SSH and computing their
+        checksum."""
         directory = f"{self.config.layout.root}/{component}"
         with tempfile.NamedTemporaryFile() as file:
             read = self.command(host, f"cat {directory}/current/*")
@@ -142,7 +143,7 @@ class Needs:
         return timed(lambda: shell(self.command, host, line))
 
     def nodes(self) -> tuple[float, float]:
-        """A new machine until its node is Ready; then drained, deleted and removed."""
+        """Return the seconds to add a Ready node, and to drain and remove an old node."""
         with tempfile.TemporaryDirectory() as directory:
             pawl = (sys.executable, "-m", "pawl")
             run = subprocess.run
@@ -158,14 +159,14 @@ class Needs:
                 wait = ("wait", "--for=condition=Ready", f"node/{name}", "--timeout=5s")
                 while run((*kubectl, *wait), capture_output=True).returncode:
                     time.sleep(0.1)
-                # Its Services are reached once kube-proxy has found its node.
+                # Services are reachable once kube-proxy has found its node.
                 asked = ("--", "ss", "-Hltn", "sport", "=", ":10256")
                 while not run((*pawl, "lab", "ssh", *lab, name, *asked), **quiet).stdout.strip():
                     time.sleep(0.1)
 
             def retire() -> None:
-                """Providers first and each Ready elsewhere before what uses it goes; nobody waits
-                for a thing to stay Ready."""
+                """Drain dependencies first and wait until they are Ready elsewhere, with no soak
+                time."""
                 found = run((*kubectl, "get", "nodes", "-o", "name"), **quiet)
                 old = next(n for n in found.stdout.split() if name not in n).split("/")[1]
                 drain = (*kubectl, "drain", old, "--ignore-daemonsets", "--delete-emptydir-data")
@@ -188,5 +189,5 @@ class Needs:
 
 
 def measure(config: Config, kubernetes: str, command: Command, lab: str) -> dict[str, float]:
-    """Kind of step -> seconds. Kinds that need no program's time (reading, deciding) are absent."""
+    """Return the baseline seconds by step type, omitting steps that only read or decide."""
     return Needs(config, kubernetes, command, lab).measure()

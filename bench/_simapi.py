@@ -1,8 +1,8 @@
-"""The Kubernetes API of a simulated cluster, for pawl's own client, with every request counted.
+"""Serves a simulated cluster's Kubernetes API to pawl's real client, and counts the requests.
 
-A transport of httpx2 answers from the simulator's world in place of a server, so that a whole run
-with the real readers and watches takes no longer than its computing, and repeats exactly. Writes go
-to the world through the simulator's own port.
+An httpx2 transport responds from the simulator's state instead of a server. A complete run with the
+real readers and watches is therefore deterministic and limited only by CPU time. Writes go directly
+to the simulator.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from pawl.simulator.world import World
 
 HASH = "pod-template-hash"
 TELLS = 0.05
-"""Seconds between an event and the watch that tells of it."""
+"""Seconds between a change and its watch event."""
 Objects = dict[str, dict[str, Any]]
 
 
@@ -41,16 +41,16 @@ def name_of(path: str) -> str:
 
 
 class WorldTransport(httpx2.AsyncBaseTransport):
-    """`others`: objects by resource that are there too, and that nothing happens to."""
+    """An HTTP transport backed by the simulator. `others` adds static objects, by resource."""
 
     def __init__(self, world: World, others: dict[str, list[bytes]] | None = None) -> None:
         self._world, self._others = world, others or {}
         self._at: dict[str, dict[str, object]] = {}
-        """Version -> what a list or a watch had told then."""
+        """The object fingerprints that a list or watch returned, by resource version."""
         self._versions = itertools.count(1)
         self._uids: dict[str, str] = {}
         self.lists: Counter[str] = Counter()
-        """Path -> whole lists of it that were begun, without a selector."""
+        """The number of full list requests without a selector, by path."""
         self.requests = 0
         self.bytes = 0
 
@@ -115,7 +115,8 @@ class WorldTransport(httpx2.AsyncBaseTransport):
     # -- the world as objects ----------------------------------------------------------------
 
     def _signs(self, resource: str) -> dict[str, object]:
-        """Key -> all that an object tells, cheaper than the object."""
+        """Return a fingerprint of each object by key, which is cheaper than building the
+        objects."""
         world = self._world
         world.advance()
         if resource != "pods":
@@ -216,7 +217,7 @@ def _encoded(item: object) -> bytes:
 
 
 def _last_of(key: str, sign: object) -> dict[str, Any]:
-    """Return what is told of an object that has gone."""
+    """Return the object to send in the DELETED event of a removed object."""
     namespace, _, name = key.rpartition("/")
     meta: dict[str, Any] = {"name": name, "namespace": namespace}
     if isinstance(sign, tuple):
@@ -267,7 +268,7 @@ def _fits(o: dict[str, Any], selected: dict[str, str]) -> bool:
 
 
 class ReadsByApi(SimKube):
-    """The simulator's port, which asks and watches as pawl does in a real cluster."""
+    """A simulated Kubernetes port that reads and watches through pawl's real API client."""
 
     def __init__(self, session: SimSession, client: KubeClient) -> None:
         super().__init__(session.process)
@@ -288,7 +289,7 @@ class ReadsByApi(SimKube):
 
 
 class ObservesByApi(SimObserver):
-    """The simulator's observer, which also asks the API for what a real one reads of it."""
+    """A simulated observer that also sends the API requests that the real observer would send."""
 
     def __init__(self, session: SimSession, client: KubeClient) -> None:
         super().__init__(session.process)
@@ -307,7 +308,8 @@ class ObservesByApi(SimObserver):
 def session_over_api(
     cluster: SimCluster, directory: Path, others: dict[str, list[bytes]] | None = None
 ) -> tuple[SimSession, WorldTransport]:
-    """Return a session of the cluster that reads through pawl's client, and what counts that."""
+    """Return a session that reads through pawl's real client, and its request-counting
+    transport."""
     certificate(directory)
     transport = WorldTransport(cluster.world, others)
     kubeconfig = kubeconfig_of(directory, "https://simulated")

@@ -1,7 +1,8 @@
-"""Simulated clusters that outlive the processes that upgrade them. pawl's own engine runs them in
-virtual time over the fleet's real journal, and after each effect the cluster is written to a file.
+"""Simulated clusters that persist across restarts of the processes that upgrade them.
 
-`python bench/_simfleet.py FLEET.YAML` is a worker for them, which may be killed anywhere.
+pawl's real engine runs in virtual time with the fleet's real journal, and the cluster is saved to a
+file after each effect. `python bench/_simfleet.py FLEET.YAML` starts a worker, which can be killed
+at any point.
 """
 
 from __future__ import annotations
@@ -41,19 +42,22 @@ from pawl.simulator.cluster import SimCluster
 from pawl.simulator.virtual import run_virtual
 
 ACT = 0.1
-"""Real seconds that an effect lasts, so that a kill meets some."""
+"""Wall-clock seconds that each effect takes, so that some kills interrupt an effect."""
 SETTLES = 20.0
-"""Virtual seconds after which nothing is under way in a cluster, so that it can be written down."""
+"""Virtual seconds until a cluster has no pending activity and can be saved."""
 SOAK = 30.0
-"""Virtual seconds. A longer one costs the database a question for each tick, and shows no more."""
+"""Soak time in virtual seconds. A longer soak would only add one database query per tick."""
 UNCOUNTED = ("snapshot",)
-"""One that was not proven before a kill is taken again, and changes nothing."""
+"""Effects that may repeat: a snapshot that was not verified before a kill is safely taken again."""
 ASKS = "etcd-last-member"
 
 
 def make(at: Path, store: str, waves: Mapping[str, tuple[int, int]], asks: str = "") -> Path:
-    """Make the clusters of each wave (how many, cap), all with an approved plan; return the file
-    that names them. Those of the wave `asks` wait for a person before their last etcd member."""
+    """Create each wave's clusters with approved plans, and return the path of the fleet.yaml.
+
+    `waves` maps a wave name to (cluster count, concurrency limit). Clusters in the wave `asks`
+    require an approval before their last etcd member.
+    """
     for wave, (size, _) in waves.items():
         approvals = ["plan", ASKS] if wave == asks else ["plan"]
         for number in range(size):
@@ -95,7 +99,7 @@ def _new(config: Config) -> SimCluster:
 
 
 class RealTime:
-    """A journal whose entries bear the real time, whatever the simulated clock says."""
+    """A journal wrapper that timestamps events with wall-clock time instead of simulated time."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
@@ -108,8 +112,8 @@ class RealTime:
 
 
 class Kept:
-    """A cluster in its file. Whoever opens it last has it: effects of others are refused, as the
-    hosts of a real one refuse them."""
+    """A simulated cluster stored in a file. The last process to open it fences all other
+    processes."""
 
     def __init__(self, folder: Path) -> None:
         self._file, self._owner = folder / "cluster", folder / "owner"
@@ -117,7 +121,8 @@ class Kept:
         self._owner.write_text(self._me)
 
     async def open(self, config: Config) -> SimCluster:
-        """Return the cluster as it was left, at the time that it was then."""
+        """Load the saved cluster and advance the virtual clock to the time at which it was
+        saved."""
         self.cluster = _new(config)
         if self._file.exists():
             then, self.cluster = pickle.loads(self._file.read_bytes())
@@ -141,7 +146,7 @@ class Kept:
 
 
 class Waits(Progress):
-    """Waits for a person in real time."""
+    """A progress handler that sleeps in wall-clock time while a run waits for approval."""
 
     def passing(self, step: str, why: str) -> None:
         if "needs the approval" in why:
@@ -149,7 +154,7 @@ class Waits(Progress):
 
 
 async def drive(file: Path, what: str, orders: Orders) -> Result:
-    """Upgrade a cluster as `pawl fleet work` does it with a real one."""
+    """Upgrade a simulated cluster in the same way that `pawl fleet work` upgrades a real one."""
 
     async def go() -> Result:
         config, kept = load_config(file, offline=True), Kept(file.parent)
@@ -163,7 +168,7 @@ async def drive(file: Path, what: str, orders: Orders) -> Result:
 
 
 def wrong(folder: Path) -> list[str]:
-    """Return what must never happen and did: an effect that was done twice, a broken invariant."""
+    """Return a cluster's safety violations: repeated effects and broken invariants."""
     _, cluster = pickle.loads((folder / "cluster").read_bytes())
     done = Counter(c.identity for c in cluster.world.changes if c.verb not in UNCOUNTED)
     twice = [f"{verb} {target} twice" for (verb, target), times in done.items() if times > 1]

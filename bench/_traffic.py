@@ -1,10 +1,10 @@
-"""Users of the lab's workloads while they move: HTTP, a kept websocket, and redis's own counter.
+"""Generates user traffic during workload moves (HTTP, WebSocket) and counts Redis connections.
 
-Requests to `web` and `backend` go through the lab's load balancer. For `solo` and the websocket
-this is the load balancer: it knows from its own watch on which nodes a pod serves (NodePorts with
-`externalTrafficPolicy: Local`), and falls back to pods that are leaving when no other is left, as
-kube-proxy does. A connection that is refused is tried at the next node; once bytes were sent, a
-failure is a failure. No pod at all is a failure at once, the 503 of a real balancer.
+Requests to `web` and `backend` go through the lab's load balancer. For `solo` and the WebSocket,
+this module acts as the load balancer. It uses a watch to find nodes with a serving pod (NodePorts
+with `externalTrafficPolicy: Local`), and falls back to terminating pods, as kube-proxy does. A
+refused connection is retried on the next node, but a request is not retried after data was sent. If
+there are no pods, the request fails immediately, like a load balancer's 503.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from pawl.probes.http1 import Http1Connection
 from pawl.probes.transport import Ask, DialFailed, NotProcessed, TryFailed
 
 DEADLINE = 10.0
-"""Seconds of a request; the backend itself waits up to 8 s for redis."""
+"""Request timeout in seconds. The backend itself waits up to 8 s for Redis."""
 DIAL = 0.5
 SILENT = 5.0
-"""Seconds after which a message without its echo has failed."""
+"""Seconds to wait for an echo before a WebSocket message counts as failed."""
 TEXT, CLOSE = 1, 8
 
 Targets = Callable[[], Sequence[tuple[str, int]]]
@@ -39,7 +39,7 @@ class Lane:
     failed: int = 0
     errors: Counter[str] = field(default_factory=Counter)
     failures: list[tuple[float, float]] = field(default_factory=list)
-    """(begun, known to have failed), by the monotonic clock."""
+    """The start and detection time of each failure, on the monotonic clock."""
 
     def fail(self, why: str, began: float) -> None:
         self.failed += 1
@@ -48,7 +48,7 @@ class Lane:
 
 
 async def http(lane: Lane, targets: Targets, rate: float, path: str = "/") -> None:
-    """Requests at a fixed rate, each on a connection of its own, until cancelled."""
+    """Send requests at a fixed rate, each on a new connection, until canceled."""
     turn = itertools.count()
 
     async def one() -> None:
@@ -70,7 +70,7 @@ async def http(lane: Lane, targets: Targets, rate: float, path: str = "/") -> No
 
 
 async def _ask(found: Sequence[tuple[str, int]], turn: int, path: str) -> str:
-    """ "" for an answer of 200, else what went wrong."""
+    """Send one request. Return "" for HTTP 200, or else a description of the failure."""
     if not found:
         return "no pod behind the balancer"
     cut = turn % len(found)
@@ -99,7 +99,7 @@ async def _ask(found: Sequence[tuple[str, int]], turn: int, path: str) -> str:
 
 
 class Closed(Exception):
-    """The connection ended; `politely` if by a close frame."""
+    """The WebSocket connection closed. `politely` is true if the peer sent a close frame."""
 
     def __init__(self, politely: bool) -> None:
         self.politely = politely
@@ -111,7 +111,7 @@ class Socket:
 
     @classmethod
     async def open(cls, host: str, port: int) -> Socket:
-        """Raises OSError or TimeoutError where there is no websocket."""
+        """Open a WebSocket connection. Raise OSError or TimeoutError if the handshake fails."""
         async with asyncio.timeout(DIAL * 2):
             reader, writer = await asyncio.open_connection(host, port)
             token = base64.b64encode(os.urandom(16)).decode()
@@ -152,9 +152,11 @@ class Socket:
 
 
 async def websocket(lane: Lane, targets: Targets, rate: float) -> None:
-    """One client until cancelled: keeps a connection, sends at a fixed rate, counts what comes back
-    wrong, late or never. Told to go (1001) it comes back at once elsewhere, and asks again what was
-    not answered yet; that is no failure, a connection that breaks is."""
+    """Send WebSocket messages at a fixed rate until canceled, and count wrong or missing echoes.
+
+    After a close frame (1001, going away), the client reconnects immediately and resends the
+    unanswered message. This does not count as a failure, but a broken connection does.
+    """
     number = itertools.count()
     text, began = b"", 0.0
     while True:
@@ -184,7 +186,8 @@ async def websocket(lane: Lane, targets: Targets, rate: float) -> None:
 
 
 async def _connected(lane: Lane, targets: Targets) -> Socket:
-    """The first that takes a connection; each second in which none does is a failure."""
+    """Connect to the first available target, recording one failure per second without a
+    connection."""
     turn = 0
     while True:
         began, why = time.monotonic(), "no pod behind the balancer"
@@ -204,13 +207,13 @@ async def _connected(lane: Lane, targets: Targets) -> Socket:
 
 @dataclass
 class Redis:
-    """New connections a second at redis, by its own counter, which a new redis begins anew."""
+    """Tracks new Redis connections per second using Redis's counter, which resets on restart."""
 
     each: float = 0.2
     samples: list[tuple[float, int]] = field(default_factory=list)
-    """(moment, connections since the sample before)."""
+    """(time, new connections since the previous sample) for each sample."""
     _known: dict[bytes, int] = field(default_factory=dict)
-    """Each redis that was seen, by its run id -> its counter."""
+    """The last connection count of each Redis instance, by run ID."""
 
     async def watch(self, targets: Targets) -> None:
         while True:
@@ -242,7 +245,7 @@ class Redis:
 
     @property
     def peak(self) -> int:
-        """The most in any second."""
+        """Return the highest number of new connections in any one second."""
         best = 0
         for i, (start, _) in enumerate(self.samples):
             best = max(best, sum(n for at, n in self.samples[i:] if at < start + 1.0))

@@ -1,11 +1,10 @@
-"""What emptying a node asks of the Kubernetes API, in a cluster of 5,000 pods.
+"""Measure the Kubernetes API load of draining a node in a cluster with 5,000 pods.
 
     python bench/emptying.py [--pods 5000] [--nodes 3]
 
-A simulated run upgrades the nodes of a small cluster and moves their pods. All that it reads goes
-through pawl's own client, which also finds 5,000 pods of 400 workloads that stay where they are.
-Two such runs, one with twice the nodes of the other, tell what one node more costs; the rest is
-what the phase costs once.
+A simulated run upgrades the nodes of a small cluster and moves their pods. All reads go through
+pawl's real client, which also sees 5,000 static pods of 400 workloads. Comparing two runs, one with
+twice as many nodes, separates the cost per node from the fixed cost of the node phase.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ NEW = "1.37.0"
 
 
 def others(pods: int) -> dict[str, list[bytes]]:
-    """Pods and what belongs to them, as large as in a real cluster."""
+    """Return static pods and their related objects, with realistic sizes."""
     managed = pod(0)["metadata"]["managedFields"]  # type: ignore[index]
 
     def encoded(number: int, **more: object) -> bytes:
@@ -55,7 +54,8 @@ def others(pods: int) -> dict[str, list[bytes]]:
 
 
 async def asked(nodes: int, around: dict[str, list[bytes]]) -> tuple[int, int, int]:
-    """Return requests, bytes of the answers, and whole lists of a run that empties so many."""
+    """Return the requests, response bytes and full list calls of a run that drains `nodes`
+    nodes."""
     policy = PolicyConfig(approvals=(), soak=SoakConfig(etcd=1.0, control_plane=1.0, node=1.0))
     cluster = SimCluster(workers=nodes, etcd=1, control_planes=1, policy=policy)
     for host in cluster.world.hosts.values():

@@ -1,7 +1,7 @@
-"""A fleet while its workers and its database are killed, and how long its calendar takes.
+"""Benchmark a fleet upgrade while workers and the database are killed, and time the scheduler.
 
 tools/setup test python bench/fleet.py            # 200 clusters, 15 minutes at most
-tools/setup test python bench/fleet.py 20         # fewer
+tools/setup test python bench/fleet.py 20         # fewer clusters
 """
 
 from __future__ import annotations
@@ -46,20 +46,22 @@ WAVES = (
 FREEZE = Freeze(begin="2027-02-08", until="2027-02-14", reason="a freeze in the middle")
 
 SHARES = {"dev": (0.4, 20), "staging": (0.35, 10), "prod": (0.25, 5)}
-"""Of all clusters, and the cap of the wave."""
+"""Each wave's fraction of all clusters, and its concurrency limit."""
 WORKERS = 3
 KILL_EVERY = 4.0
 RESTARTS = 1.0
 """Seconds after which a killed worker is started again, as systemd does it."""
 LIMIT = 900.0
-"""Seconds after which it is measured how far they are."""
+"""Maximum duration of the benchmark, in seconds."""
 AWAY = (60.0, 10.0)
-"""Seconds for which the database is away, when a third and two thirds are done."""
+"""Durations of the database outages that start after one third and two thirds of the clusters."""
 
 
 class Fleet:
-    """Simulated clusters, workers that are killed while they have runs, and a person who approves.
-    The first worker that goes hangs instead, as one does whose machine is lost."""
+    """Simulated clusters, workers that are killed during runs, and an automatic approver.
+
+    The first worker is suspended instead of killed, to simulate the loss of its host.
+    """
 
     def __init__(self, size: int, at: Path) -> None:
         self.server = Postgres()
@@ -76,7 +78,7 @@ class Fleet:
         self.outages: list[tuple[float, float]] = []
 
     def run(self) -> None:
-        """Return when all are done, or after `LIMIT`."""
+        """Run until all clusters are upgraded or `LIMIT` seconds have passed."""
         ends = time.time() + LIMIT
         outages = [(len(self.left) * (2 - n) // 3, away) for n, away in enumerate(AWAY)]
         kill = start = time.time()
@@ -123,7 +125,7 @@ class Fleet:
             self.kills.append((worker.pid, time.time()))
 
     def look(self) -> None:
-        """Approve what waits for a person, and pass over what is done from now on."""
+        """Grant pending approvals, and stop tracking clusters whose run has completed."""
         for name, (seen, told) in list(self.left.items()):
             journal = self.journals[name]
             if (written := journal.written()) == seen:
@@ -144,7 +146,7 @@ class Fleet:
 
 
 def upgrade(size: int) -> None:
-    """Upgrade a fleet while its parts are killed, and print what came of it."""
+    """Upgrade a fleet while killing its workers and database, and print the results."""
     with tempfile.TemporaryDirectory(prefix="pawl-fleet-") as at:
         fleet = Fleet(size, Path(at))
         try:
@@ -183,7 +185,8 @@ def upgrade(size: int) -> None:
 
 
 def most_at_once(runs: Iterable[tuple[AnyEvent, ...]]) -> int:
-    """Return how many runs were at work at one instant: from their first event to their end."""
+    """Return the maximum number of concurrent runs, each counted from its first to its last
+    event."""
     marks = sorted(mark for run in runs for mark in ((run[0].at, 1), (run[-1].at, -1)))
     return max(accumulate(change for _, change in marks), default=0)
 
@@ -193,8 +196,7 @@ def stood_still(
     lost: Sequence[tuple[int, float]],
     outages: Sequence[tuple[float, float]],
 ) -> list[float]:
-    """Return how long each run stood still that a lost worker drove, but for those that had to wait
-    for the database too."""
+    """Return how long each run stalled after losing its worker, excluding database outages."""
     found = []
     for run in runs:
         starts = [e for e in run if isinstance(e, RunStarted)]
@@ -212,8 +214,10 @@ def stood_still(
 def went_on(
     runs: Iterable[tuple[AnyEvent, ...]], outages: Sequence[tuple[float, float]]
 ) -> list[float]:
-    """Return, for each run that was at work when the database went away, how long after its return
-    the run began its next step or was done; without end for one that never did."""
+    """Return the seconds from the end of a database outage until each affected run made progress.
+
+    The value is infinite for a run that never resumed.
+    """
     found = []
     for run in runs:
         done = next((e.at for e in run if isinstance(e, RunEnded) and e.outcome == "done"), inf)
@@ -235,7 +239,7 @@ def shown(seconds: list[float]) -> str:
 
 
 def schedule() -> None:
-    """Print how long the calendar takes of 200 clusters in three waves over three months."""
+    """Print the time needed to schedule 200 clusters in three waves over three months."""
     members = [
         Member(
             name=f"{wave.name}-{number}",

@@ -1,17 +1,18 @@
-"""Measure upgrades by pull request, beside `terraform apply` alone, and with killed runners.
+"""Compare upgrades by pull request with plain `terraform apply`, and test killed CI runners.
 
     python bench/gitops.py                     # about 15 min; needs root
     python bench/gitops.py --kills 10 --seed 7
 
-Each way has a new lab of three etcd members and two API servers, whose machines the real Terraform
-core declares, and takes etcd one minor up under the prober: 50 etcd writes and 20 API requests a
-second.
+The labs have three etcd members and two API servers, managed by the real Terraform core. Each
+method upgrades etcd by one minor version while the prober sends 50 etcd writes and 20 API requests
+per second.
 
-`pawl`       a merge, and `pawl gitops apply`.
-`terraform`  the same change of a module without `ignore_changes`, and `terraform apply`.
-`killed`     after `pawl`, the next minor. The job is killed (SIGKILL) again and again, each time
-             after a random while, every second time with all that it has started; a new one goes on
-             in a new checkout.
+`pawl` merges the change and runs `pawl gitops apply`.
+
+`terraform` makes the same change in a module without `ignore_changes` and runs `terraform apply`.
+
+`killed` upgrades to the next minor version after `pawl`. The job repeatedly receives SIGKILL after
+a random delay, every second time with its child processes, and resumes in a new checkout.
 """
 
 from __future__ import annotations
@@ -49,8 +50,10 @@ from pawl.report.measured import measure
 RELEASES = ("3.5.33", "3.6.14", "3.7.0")
 MEMBERS = 3
 LIVES = 0.25
-"""A job is killed at a random moment before it could have made so much of a member anew: ten
-of them do less than a whole roll."""
+"""The maximum lifetime of a killed job, as a fraction of the time to replace one member.
+
+Ten killed jobs therefore cannot complete the whole upgrade.
+"""
 ROWS = {
     "etcd members down at once": "1",
     "acked etcd writes lost": "0",
@@ -62,7 +65,7 @@ ROWS = {
     "machines made": "3",
     "made twice": "0",
 }
-"""Figure -> what is wanted."""
+"""The target value of each metric."""
 MAKES = """#!/bin/sh
 case "$*" in
 "lab machine replace"*) {pawl} "$@" && echo "$4" >>{made} ;;
@@ -84,7 +87,7 @@ class Bench:
         call(*PAWL, "lab", "up", "--name", lab, *size, quiet=True)
         self.config = Path(call(*PAWL, "lab", "config", "--name", lab).strip())
         self.forge.declare("dev", self.config, RELEASES[0])
-        self.applied()  # Terraform takes the machines as they are
+        self.applied()  # Terraform adopts the existing machines
 
     def applied(self) -> None:
         job = self.forge.job("apply", "envs/dev", "--no-probe")
@@ -93,7 +96,7 @@ class Bench:
             raise RuntimeError(said)
 
     def measured(self, name: str, way: Callable[[], None]) -> dict[str, Any]:
-        """Go the way under the prober, print its figures, and return them."""
+        """Run an upgrade method with the prober active, then print and return its metrics."""
         self.made.write_text("")
         before = self.machines()
         config = load_config(self.config)
@@ -111,7 +114,7 @@ class Bench:
         if found is None or found.etcd is None:
             raise RuntimeError(f"{handle.path} holds nothing of the roll")
         ended_well = Counter(self.made.read_text().split())
-        told = {
+        metrics = {
             **figures(found),
             "etcd away, longest (s)": round((found.etcd.worst_gap_ms or 0.0) / 1000, 1),
             "seconds a member": round((ended - began) / MEMBERS, 1),
@@ -120,17 +123,17 @@ class Bench:
         }
         print(f"\n| {name} | wanted | measured |\n| --- | --- | --- |")
         for row, wanted in ROWS.items():
-            value = "not measured" if told[row] is None else told[row]
+            value = "not measured" if metrics[row] is None else metrics[row]
             print(f"| {row} | {wanted} | {value} |", flush=True)
-        return told
+        return metrics
 
     def machines(self) -> set[str]:
-        """Return the identities of those that are there: a new machine has a new one."""
+        """Return the identities of the current machines. A replaced machine has a new identity."""
         told = call(*PAWL, "lab", "status", "--name", self.lab, "-o", "json")
         return {machine["identity"] for machine in json.loads(told)}
 
     def terraform(self) -> None:
-        """Do what a plain module does: a new version is a new machine, for all of them."""
+        """Upgrade as a plain Terraform module would, by replacing all machines at once."""
         self.forge.write("dev", RELEASES[1])
         folder = self.forge.work / "envs" / "dev"
         main = folder / "main.tf"
@@ -146,29 +149,29 @@ class Bench:
         status = (*PAWL, "status", "--config", str(self.config))
         end = time.monotonic() + 300
         while subprocess.run(status, stdout=sys.stderr).returncode > 1 and time.monotonic() < end:
-            time.sleep(1)  # a new machine is there before its member is
+            time.sleep(1)  # a new machine exists before its etcd member is up
 
     def pawl(self) -> None:
         self.forge.merge("dev", RELEASES[1])
         self.applied()
 
     def killed(self, kills: int, chosen: random.Random, member: float) -> None:
-        """Kill so many jobs, and let the next one end; print where each was. `member`: seconds that
-        one takes here."""
+        """Kill `kills` jobs and let the next job finish. `member` is the seconds per etcd
+        member."""
         self.forge.merge("dev", RELEASES[2])
         job = partial(self.forge.job, "apply", "envs/dev", "--no-probe")
         killed(job, self.events, chosen, kills, LIVES * member, self.started)
         print(f"\ndone twice: {twice(self.events()) or 'nothing'}\n")
 
     def events(self) -> Sequence[AnyEvent]:
-        """Return those of the run to the last release; none before it has begun."""
+        """Return the events of the run to the last release, or none if that run has not started."""
         with closing(SqliteJournal(self.forge.at / "state/dev/journal.db")) as journal:
             run = journal.runs()[0]
             there = journal.plan(view_of(journal, run).plan).target.etcd == RELEASES[2]
             return journal.events(run) if there else ()
 
     def started(self, pid: int) -> list[int]:
-        """Return all processes below this one but the lab's machines, which are no part of it."""
+        """Return all descendants of a process, excluding the lab's machines."""
         below: dict[int, list[int]] = {}
         for stat in Path("/proc").glob("[0-9]*/stat"):
             try:
@@ -184,7 +187,7 @@ class Bench:
 
 @contextmanager
 def raised(lab: str) -> Iterator[Bench]:
-    """A new lab, taken down afterwards. Journal and state stay where a way has failed."""
+    """Create a lab and destroy it afterward. The journal and state are kept after a failure."""
     place = Path(tempfile.mkdtemp(prefix="pawl-bench-"))
     try:
         yield Bench(lab, place)

@@ -1,13 +1,13 @@
-"""Does the judge find what is worse on new nodes, and is it silent when nothing is?
+"""Measure the detection rate and false positive rate of the canary metric analysis.
 
-Simulated series, because the truth must be known: a cluster with half of its nodes new, workloads
-on all of them, a day's traffic with bursts, nodes that differ by a few percent, samples that depend
-on their neighbours (15 s scrapes of 1 min rates), outliers, gaps in scraping, caches that fill and
-heaps that are collected. The judge looks every 30 s for the 30 minutes after the pods' start, as in
-a run, and a fail counts when it is seen twice in a row.
+The series are simulated so that the correct result is known. Half of the nodes are upgraded, and
+workloads run on all nodes. The simulation includes daily traffic with bursts, node differences of a
+few percent, autocorrelated samples (15 s scrapes of 1 min rates), outliers, missed scrapes, cache
+warm-up and garbage collection. As in a real run, the metrics are evaluated every 30 s for 30
+minutes after the pods start, and a failure counts when it occurs twice in a row.
 
-Beside it: Mann-Whitney on the raw samples alone, at the same 2 % and with the same bounds on the
-effect, and stock alerts (`for: 15m`), which cannot fire within the window at all.
+The baselines are a Mann-Whitney test on the raw samples, with the same 2% significance level and
+effect size bounds, and standard alerts (`for: 15m`), which cannot fire within the window.
 
     python bench/judge.py [--runs 20] [--nodes 8] [--workloads 6] [--seed 1]
 """
@@ -31,20 +31,20 @@ from pawl.measure.series import TREND, WARM_UP, Line, Sides
 
 STEP, SOAK, LOOK = 15.0, 1800.0, 30.0
 RATE = 4
-"""Samples of 15 s in a rate over one minute: neighbours share three quarters of their data."""
+"""The number of 15 s samples in a one-minute rate. Adjacent rates share 75% of their data."""
 MIB = 1024.0 * 1024.0
 GATES = {g.name: g for g in CATALOG}
 
 
 @dataclasses.dataclass(frozen=True)
 class Fault:
-    """What is wrong on `nodes` new nodes of workload `workload` (None: of all)."""
+    """A regression injected on `nodes` upgraded nodes, in one workload or in all if it is None."""
 
     name: str
     latency: float = 1.0
     errors: float = 0.0
     leak_share: float = 0.0
-    """Of the level, an hour."""
+    """Memory growth per hour, as a fraction of the normal usage."""
     cpu: float = 1.0
     nodes: int = 10**6
     workload: int | None = 0
@@ -63,7 +63,8 @@ FAULTS = (
 
 
 class Simulation:
-    """One run's series: `sides(now)` is what the judge would get `now` seconds into the soak."""
+    """The simulated series of one run. `sides(now)` returns the data `now` seconds into the
+    soak."""
 
     def __init__(self, rng: random.Random, nodes: int, workloads: int, fault: Fault | None) -> None:
         self._rng = rng
@@ -90,7 +91,7 @@ class Simulation:
             "fills": rng.uniform(100, 400),
         }
         traffic = self._traffic()
-        heap = rng.random() < 0.4  # a garbage-collected heap saws
+        heap = rng.random() < 0.4  # garbage collection causes a sawtooth pattern
         gathered: dict[str, tuple[list[Line], list[Line]]] = {}
         for position, node in enumerate([*new, *old]):
             fresh = position < len(new)
@@ -112,7 +113,7 @@ class Simulation:
             self._lines.append((GATES[gate], f"shop/Deployment/app-{w}", treated, control))
 
     def _traffic(self) -> list[float]:
-        """Shared by all pods of a workload: a slope of the day, slow swings, and bursts."""
+        """Return a workload's relative traffic: a daily trend, slow fluctuations and bursts."""
         rng, swing, values = self._rng, 0.0, []
         slope = rng.uniform(-0.15, 0.15)
         burst = 0.0
@@ -170,7 +171,7 @@ class Simulation:
                 for i in steps
             ],
         )
-        # an old pod's memory now, and, for the leak, when it was as young as the new ones are
+        # An old pod's current memory and, for leak detection, its memory at the new pods' age.
         yield "memory", young if fresh else [base["memory"] * quirk * (1 + w) for w in wave]
         yield "memory-leak", young
 
@@ -216,7 +217,8 @@ def by_judge(sides: Sequence[Sides]) -> list[Reading]:
 
 
 def by_ranks_alone(sides: Sequence[Sides]) -> list[Reading]:
-    """What a plain canary analysis does: every sample counts, nodes do not, each test by itself."""
+    """Run a naive canary analysis: pool all samples across nodes and run each test
+    independently."""
     found = []
     for one in sides:
         if one.gate.kind != "compare":
@@ -249,7 +251,7 @@ def by_ranks_alone(sides: Sequence[Sides]) -> list[Reading]:
 
 
 def watched(simulation: Simulation, answer: Answer) -> tuple[float | None, list[Reading], int]:
-    """(when it stopped, what it said, looks): a fail counts when the next look says it too."""
+    """Return (detection time, failed checks, poll count). A check must fail twice in a row."""
     before: set[str] = set()
     now, looks = WARM_UP + LOOK, 0
     while now <= SOAK:

@@ -1,20 +1,21 @@
-"""Measure the upgrade of a cluster that kubeadm made: pawl's beside the documentation's.
+"""Compare pawl's upgrade of a kubeadm cluster with the procedure in the kubeadm documentation.
 
     python bench/kubeadm.py                                  # 3 control planes and 3 workers
-    python bench/kubeadm.py --control-planes 1 --workers 2   # how long a single API is away
+    python bench/kubeadm.py --control-planes 1 --workers 2   # downtime of a single API server
     python bench/kubeadm.py --table kubeadm-results.jsonl    # print the tables again
 
-Needs root. Each way has a new lab of its own, of Kubernetes 1.36.0 and etcd 3.6.8, and takes it to
-1.37.0 and 3.7.0 under the same prober: 50 etcd writes, 20 API requests and 10 requests to
-workloads a second.
+Requires root. Each method upgrades a new lab from Kubernetes 1.36.0 and etcd 3.6.8 to 1.37.0 and
+3.7.0, while the prober sends 50 etcd writes, 20 API requests and 10 workload requests per second.
 
-`pawl`   plan, approve, run; machines are upgraded in place.
-`book`   what kubeadm's documentation says (bench/_by_the_book.py), under `pawl watch-upgrade`.
-`killed` as `pawl`, but `pawl run` is killed (SIGKILL) at random moments, and started again.
+`pawl` plans, approves and runs an in-place upgrade.
 
-Below each table stands what went on while requests failed or took longer than wanted.
-Restarts of static pods are counted in containerd's log. The load of this machine before each roll
-stands in the table: read ratios, not seconds.
+`book` follows the kubeadm documentation (bench/_by_the_book.py) under `pawl watch-upgrade`.
+
+`killed` is the same as `pawl`, but `pawl run` receives SIGKILL at random times and is restarted.
+
+Each table is followed by the operations during which requests failed or were slow. Static pod
+restarts are counted in containerd's log. The tables include the host's load before each upgrade;
+compare ratios rather than absolute times.
 """
 
 from __future__ import annotations
@@ -55,7 +56,8 @@ WAYS = ("pawl", "book", "killed")
 FROM, TO, ETCD = "1.36.0", "1.37.0", "3.7.0"
 CREATED = re.compile(r"ContainerMetadata{Name:([\w-]+),[^}]*} returns container id")
 AWAY = 1.0
-"""Seconds without an answer from which the API counts as away; it is asked ten times a second."""
+"""Seconds without a response after which the API counts as down. It is probed ten times a
+second."""
 FIGURES = {
     "acknowledged writes lost": "0",
     "longest time without an etcd write (ms)": "-",
@@ -76,11 +78,11 @@ FIGURES = {
     "of it soaking (s)": "-",
     "load of the machine before": "-",
 }
-"""Figure -> what is wanted, in the order of the table."""
+"""The target value of each metric, in table order."""
 
 
 def shown(*argv: str) -> None:
-    """Run a command whose output a person may follow; standard output is for the tables."""
+    """Run a command with its output on standard error, keeping standard output for the tables."""
     subprocess.run(argv, check=True, stdout=sys.stderr)
 
 
@@ -110,32 +112,33 @@ def pawl(path: Path) -> Report:
 
 
 def pawl_killed(path: Path, kills: int, seed: int, seconds: float) -> Report:
-    """Do the same with `pawl run` killed so often in an upgrade that takes `seconds`."""
+    """Upgrade with pawl, killing `pawl run` `kills` times over an expected duration of
+    `seconds`."""
     run = approved(path)
     start = partial(
         subprocess.Popen, run, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
     )
     print(f"seed {seed}")
-    # A life lasts half of the longest on average, and the last one ends by itself.
+    # An attempt lasts half of the maximum on average, and the last attempt is not killed.
     killed(start, partial(events, path), random.Random(seed), kills, 2 * seconds / (kills + 1))
     return reported(path)
 
 
 def reported(path: Path, *run: str) -> Report:
-    """Return the report of the run that is named, else of the newest."""
-    # Its exit code is the verdict on the figures.
+    """Return the report of the given run, or of the most recent run by default."""
+    # The exit code reflects the report's verdict, so it is not checked.
     argv = [*PAWL, "report", *run, "-o", "json", "--config", str(path)]
     return _decoded(subprocess.run(argv, stdout=subprocess.PIPE).stdout)
 
 
 def events(path: Path) -> Sequence[AnyEvent]:
-    """Return those of the newest run; none before there is one."""
+    """Return the events of the most recent run, or none if there is no run."""
     with closing(SqliteJournal(Path(load_config(path).state, "journal.db"))) as journal:
         return journal.events(journal.runs()[0]) if journal.runs() else ()
 
 
 def book(path: Path) -> Report:
-    """Upgrade as the documentation says, watched by pawl, and return that report."""
+    """Follow the kubeadm documentation under `pawl watch-upgrade`, and return the report."""
     with tempfile.TemporaryDirectory() as out:
         command = (sys.executable, str(BOOK), str(path), TO)
         shown(*PAWL, "watch-upgrade", "--config", str(path), "--out", out, "--", *command)
@@ -147,7 +150,7 @@ def _decoded(data: bytes) -> Report:
 
 
 def restarts(config: Config, since: float) -> dict[str, list[int]]:
-    """Return for each static pod how often its container was made anew on each control plane."""
+    """Return the restart count of each static pod on each control plane node."""
     found: dict[str, list[int]] = {name: [] for name in STATIC_PODS}
     for host in config.with_role("control-plane"):
         line = f"sudo journalctl --unit containerd --output cat --since @{since:.0f}"
@@ -158,7 +161,7 @@ def restarts(config: Config, since: float) -> dict[str, list[int]]:
 
 
 def begun(found: Sequence[AnyEvent], told: Report) -> list[tuple[float, str]]:
-    """Return when each change of pawl's run began; of another way, what was seen of its steps."""
+    """Return the start time and name of each reported step and each journaled effect, in order."""
     steps = [(s.start, s.id) for s in told.steps if s.start is not None]
     changes = [
         (e.at, f"{e.step}: {e.effect} {e.target}") for e in found if isinstance(e, EffectIntended)
@@ -211,7 +214,7 @@ def figures(path: Path, told: Report) -> dict[str, Any]:
 
 
 def roll(given: argparse.Namespace, way: str) -> dict[str, Any]:
-    """Upgrade a new lab by one way, and return its figures; the lab is taken down after it."""
+    """Upgrade a new lab with one method and return its metrics. The lab is destroyed afterward."""
     size = {"control_planes": given.control_planes, "workers": given.workers}
     words = [f"--{name.replace('_', '-')}={number}" for name, number in size.items()]
     words.append("--etcd=3.6.8")

@@ -1,10 +1,10 @@
-"""How fast `pawl lint` is: 10,000 documents of 2 KB, in one file and in 10,000 files.
+"""Benchmark `pawl lint` with 10,000 documents of 2 KB, in one file and in 10,000 files.
 
-Target: at most 1 s. Prints a table; the documents are a plausible mixture (Deployments, Services,
-ConfigMaps, Ingresses …), one in 200 of them with an API that is gone at the target.
+The target is at most 1 s. The documents are a realistic mix of Deployments, Services, ConfigMaps,
+Ingresses and other kinds. One in 200 uses an API that is removed in the target version.
 
-A second table has whole processes, as a pre-commit hook starts them: one small file, the same
-documents, and TREE where it is given; beside pluto and kubent where they are installed.
+A second table times complete processes, as a pre-commit hook would start them, on one small file,
+the same documents and TREE if given. It includes pluto and kubent if they are installed.
 
     python bench/lint.py [DOCUMENTS [TREE]]
 """
@@ -84,16 +84,16 @@ OTHERS = {
     "pluto": ("pluto", "detect-files", "--ignore-deprecations", "--ignore-removals", "-d"),
     "kubent": ("kubent", "--cluster=false", "--helm3=false", "--filename"),
 }
-"""Programs that answer the same question, and how they are asked about a directory."""
+"""Comparable tools, with the command that scans a directory."""
 
 
 def processes(what: str, place: Path) -> None:
-    """Print the processor time of one whole process of each program over `place`, median of 5."""
+    """Print each tool's CPU time for scanning `place`, as the median of five runs."""
     pawl = (sys.executable, "-m", "pawl", "lint", "--kube-version", "1.37")
     asked = {"pawl": pawl} | {n: argv for n, argv in OTHERS.items() if shutil.which(n)}
     for name, argv in asked.items():
         cpu = []
-        for _ in range(6):  # the first one reads the disk
+        for _ in range(6):  # the first run warms the page cache
             before = resource.getrusage(resource.RUSAGE_CHILDREN)
             subprocess.run(
                 [*argv, str(place)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
