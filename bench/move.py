@@ -1,22 +1,23 @@
-"""Measure what a roll of all nodes does to the pods and users of a lab, pawl's and the plain ways.
+"""Compare the pod and user impact of replacing all nodes with pawl and with manual methods.
 
-    python bench/move.py                       # one roll of each way, about 12 min, needs root
+    python bench/move.py                       # each method once; about 12 min, needs root
     python bench/move.py --rolls 3
     python bench/move.py --ways pawl
-    python bench/move.py --table results.jsonl # print the table of an earlier session again
+    python bench/move.py --table results.jsonl # print the table of earlier results
 
-For each roll a lab of one API server, one etcd and two old workers is raised anew, everything is
-watched from outside (_movewatch.py), and all nodes are replaced by new machines:
+Each upgrade uses a new lab with one API server, one etcd member and two old workers, and is
+observed externally (_movewatch.py).
 
-`pawl`      plan (`--only nodes --strategy nodes=replace`), approve, run.
-`drain`     what a careful person types: for each node a new machine, `kubectl drain` in a loop, the
-            old node deleted and its machine removed.
-`restart`   new machines for all, the old nodes cordoned, `kubectl rollout restart` of everything at
-            once, then the old machines removed.
+`pawl` plans (`--only nodes --strategy nodes=replace`), approves and runs the upgrade.
 
-The lab's workloads: `web` (3 replicas, its websocket too), `backend` (2, on redis), redis (one
-StatefulSet pod, which cannot surge), and `solo`: one replica, and a budget that never allows an
-eviction. The ways by hand have to delete that budget before they begin, or they would never end.
+`drain` handles one node at a time: add a machine, run `kubectl drain`, and remove the old node.
+
+`restart` adds all new machines, cordons the old nodes, runs `kubectl rollout restart` on all
+workloads at once, and removes the old machines.
+
+The workloads are `web` (3 replicas, with a WebSocket), `backend` (2 replicas, using Redis), Redis
+(one StatefulSet pod, which cannot surge) and `solo` (one replica, with a PDB that blocks all
+evictions). The manual methods must delete that PDB first, or they would never finish.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ PAWL = (sys.executable, "-m", "pawl")
 OLD, NEW, ETCD = resolve("kubernetes", "1.36"), resolve("kubernetes", "1.37"), "3.6"
 SURGING = ("web", "backend", "solo")
 AFTER = 8.0
-"""Seconds that are still watched after the last machine has gone."""
+"""Seconds to keep measuring after the last old machine is removed."""
 FIGURES: dict[str, str] = {
     "pod starts / pods that had to move": "1.00",
     "missing pod-seconds of what can surge": "0",
@@ -78,15 +79,15 @@ def call(*argv: str, quiet: bool = False) -> str:
 
 
 class Roll:
-    """One lab from its raising to its figures. Use `with`."""
+    """A context manager that creates a lab for one measured upgrade and then destroys it."""
 
     def __init__(self, lab: Lab, workers: int = 2) -> None:
         self.lab = lab
         self.old = [f"worker-{i + 1}" for i in range(workers)]
         self.events: list[dict[str, Any]] = []
-        """What `pawl run` said, where it was pawl."""
+        """The events that `pawl run` printed. Empty for the manual methods."""
         self.cap = 0
-        """Seconds until each new node was Ready, and of each removal, by hand."""
+        """pawl's limit on concurrent pod starts, or 0 for the manual methods."""
 
     def __enter__(self) -> Roll:
         up(self.lab, self.old)
@@ -101,7 +102,7 @@ class Roll:
         self.lab.down()
 
     def redis_is_known(self) -> None:
-        """Each backend has a connection, as it would after a day."""
+        """Send requests so that each backend has a Redis connection, as in steady state."""
         address = f"{self.lab.spec.network.load_balancer}:{NODE_PORTS['backend']}"
 
         def asked() -> bool:
@@ -146,7 +147,7 @@ class Roll:
         )["starts_at_once"]
         only = ("--only", "nodes", "--strategy", "nodes=replace")
         words = (*PAWL, "plan", "--to", NEW, *only, *config, "--out", str(plan))
-        # A lab that was just raised may not be well enough at the first look.
+        # A new lab may not be healthy yet on the first attempt.
         wait("a plan", lambda: subprocess.run(words, stdout=subprocess.PIPE).returncode == 0)
         digest = json.loads(plan.read_text())["digest"]
         call(*PAWL, "approve", digest, "plan", *config)
@@ -181,7 +182,7 @@ class Roll:
             self._gone(name)
 
     def _unbudget(self) -> None:
-        """What a person has to do by hand: no drain ends while this budget stands."""
+        """Delete the `solo` PDB, which would otherwise block every drain."""
         self.kubectl("delete", "pdb", "solo", "-n", NAMESPACE)
 
     def kubectl(self, *argv: str) -> str:
@@ -202,7 +203,7 @@ class Roll:
 
 
 def up(lab: Lab, old: list[str]) -> None:
-    """An API server of the new minor, and workers of the old one, which may follow."""
+    """Create a lab with an API server at the new minor version and workers at the old version."""
     versions = {"kubernetes": NEW, "etcd": resolve("etcd", ETCD)}
     lab.up(
         LabSpec(
@@ -239,7 +240,7 @@ def figures(roll: Roll, m: Measurement) -> dict[str, Any]:
 
 
 def told(m: Measurement) -> dict[str, Any]:
-    """What stands behind the figures, for whoever asks why."""
+    """Return the detailed measurements behind the summary metrics."""
     return {
         "moving": m.movement.moving,
         "starts": m.movement.starts,
@@ -257,7 +258,7 @@ def told(m: Measurement) -> dict[str, Any]:
 
 
 def _soaked(events: list[dict[str, Any]]) -> float:
-    """Seconds in steps that only let time pass."""
+    """Return the total seconds spent in soak steps."""
     began: dict[str, float] = {}
     total = 0.0
     for e in events:

@@ -1,9 +1,9 @@
-"""Measure how old the last look at etcd is when an order to stop a member reaches its host.
+"""Measure the age of the quorum check when a command to stop an etcd member reaches its host.
 
-`policy.timeouts.check_ttl` bounds that age. Here the order is an empty one (`claim`), with all else
-as in a stop: uptime of the host, a look at etcd, the order behind the host's lock. The age is told
-by the host's own uptime, read once more after the order, so it is a little too high. Nothing is
-changed: the host's operator epoch stays what it is.
+`policy.timeouts.check_ttl` limits this age. The benchmark follows the sequence of a real stop (read
+the host's uptime, poll etcd, run a command under the host's lock), but sends the no-op `claim`
+command, so nothing changes. The age is measured by reading the uptime again after the command, so
+it is slightly overestimated.
 
     python bench/order.py --config pawl.yaml [--times 50]
 """

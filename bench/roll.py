@@ -1,23 +1,22 @@
-"""Measure rolls of a lab under load, pawl's and the plain way, beside each other in one table.
+"""Compare pawl's rolling upgrade of a lab under load with a manual upgrade.
 
-    python bench/roll.py                        # three rolls of each way, about 60 min, needs root
+    python bench/roll.py                        # each method 3 times; about 60 min, needs root
     python bench/roll.py --rolls 1 --ways pawl
-    python bench/roll.py --table results.jsonl  # print the table of an earlier session again
+    python bench/roll.py --table results.jsonl  # print the table of earlier results
 
-For each roll a lab of 3 + 3 + 3 machines is raised anew, the prober started, the way run, the
-prober stopped, and the figures of the whole stretch written to --results, one line a roll, so that
-an interrupted session goes on where it was. Ways alternate, so that a busy minute of this machine
-hits both.
+Each upgrade uses a new lab of 3 + 3 + 3 machines and is measured by the prober. Results are
+appended to --results, so an interrupted benchmark can resume. The methods alternate so that host
+load affects them equally.
 
-`pawl`    plan, approve, run: etcd and control plane in place, nodes replaced.
-`plain`   what a careful person types: binaries copied, then in fixed order `systemctl restart` of
-          each component with its binary switched and five seconds to settle; for each node a new
-          machine, `kubectl drain`, the old one removed.
-`still`   nothing at all, for as long: what the machine under the lab does by itself.
+`pawl` upgrades etcd and the control plane in place, and replaces the nodes.
 
-After the last pawl roll the same lab, under the same load, tells what the programs need by
-themselves (bench/_needs.py); pawl's overhead is what its run took beyond that. Read medians and
-ratios, not seconds.
+`plain` copies the binaries, restarts each component with `systemctl restart` and a five-second
+pause, and replaces each node using `kubectl drain`.
+
+`still` does nothing for the same duration, to measure background noise.
+
+After pawl's last upgrade, bench/_needs.py measures the minimum step durations on the same lab and
+load. Any additional time is pawl's overhead. Compare medians and ratios, not absolute times.
 """
 
 from __future__ import annotations
@@ -48,9 +47,9 @@ from pawl.report.measured import Measured, measure
 PAWL = (sys.executable, "-m", "pawl")
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 SETTLE = 5.0
-"""Seconds that the plain way waits after each restart, as runbooks say."""
+"""Seconds that the manual method waits after each restart, as typical runbooks do."""
 STILL = 240.0
-"""Seconds in which nothing is done: as long as a roll takes."""
+"""Duration of the idle baseline in seconds, which is about as long as an upgrade."""
 WAYS = ("pawl", "plain", "still")
 COUNTS: dict[str, str] = {
     "acked etcd writes lost": "0",
@@ -88,7 +87,7 @@ def call(*argv: str, quiet: bool = False) -> str:
 
 
 class Plain:
-    """Commands of a person with SSH and kubectl."""
+    """A manual upgrade using SSH and kubectl."""
 
     def __init__(self, lab: str, path: Path, etcd: str, kubernetes: str, cache: Path) -> None:
         self.lab, self.config = lab, load_config(path)
@@ -181,7 +180,7 @@ def pawl(path: Path, etcd: str, kubernetes: str) -> None:
 
 
 def report(path: Path) -> dict[str, Any]:
-    """The run's own report: predicted against actual time, and each step's time."""
+    """Return the run's report, which contains predicted, actual and per-step durations."""
     out = subprocess.run(
         [*PAWL, "report", "-o", "json", "--config", str(path)], text=True, stdout=subprocess.PIPE
     )
@@ -189,7 +188,7 @@ def report(path: Path) -> dict[str, Any]:
 
 
 def roll(given: argparse.Namespace, way: str, last: bool, cache: Path) -> dict[str, Any]:
-    """One roll from a new lab to its figures; the lab is taken down whatever happens."""
+    """Upgrade a new lab and return its metrics. The lab is always destroyed afterward."""
     lab = given.lab
     call(
         *(*PAWL, "lab", "up", "--name", lab),
@@ -238,7 +237,7 @@ def roll(given: argparse.Namespace, way: str, last: bool, cache: Path) -> dict[s
 
 
 def ssh_of(config: Config) -> Callable[[HostConfig, str], list[str]]:
-    """The argument list that runs a command line on a host, as root: a lab lets both in."""
+    """Return a function that builds the ssh arguments to run a command on a lab host as root."""
 
     def command(host: HostConfig, line: str) -> list[str]:
         ssh = config.ssh
@@ -286,7 +285,7 @@ def figures(m: Measured) -> dict[str, Any]:
 
 
 def cell(values: list[Any]) -> str:
-    """Median / worst; "not measured" as soon as one roll has no value."""
+    """Format values as "median / worst", or "not measured" if any value is missing."""
     if not values or any(v is None for v in values):
         return "not measured"
     if all(isinstance(v, bool) for v in values):
@@ -307,7 +306,7 @@ def table(results: list[dict[str, Any]]) -> str:
 
 
 def predictions(rolls: list[dict[str, Any]]) -> list[str]:
-    """Predicted against actual seconds of each phase, without waits for a person."""
+    """Return a table of predicted and actual seconds per phase, excluding approval waits."""
     lines = ["| phase | predicted (s) | actual, median (s) | off by |", "| --- | --- | --- | --- |"]
     if not rolls:
         return []
@@ -326,7 +325,7 @@ def _off(name: str, predicted: float, actual: float) -> str:
 
 
 def overhead(rolls: list[dict[str, Any]]) -> list[str]:
-    """What a run took beyond what its programs need, by kind of step, soaks left out."""
+    """Return a table of pawl's overhead over the baseline by step type, excluding soaks."""
     needs = next((r["needs"] for r in rolls if "needs" in r), None)
     if needs is None:
         return []
@@ -352,7 +351,7 @@ def overhead(rolls: list[dict[str, Any]]) -> list[str]:
 
 
 def _busy(r: dict[str, Any]) -> float:
-    """Seconds of the run without soaks, those of providers included, and waits for a person."""
+    """Return the run's duration in seconds, excluding all soaks and approval waits."""
     idle = sum(
         s["end"] - s["start"]
         for s in r["steps"]

@@ -1,10 +1,11 @@
-"""How fast `pawl scan` is, and what it costs in memory.
+"""Measure the speed and memory usage of `pawl scan`.
 
-1. An audit log of 1 GB on a local disk: the cheap look and the parsing of one record in 5,000.
-   Target: 300 MB/s.
-2. The same look as it runs on a host (`grep -F` as pawl calls it), for comparison.
-3. 50,000 and 100,000 live objects from a loopback server over TLS, in a process of its own.
-   Target: at most 200 MB, and no more for twice the objects.
+1. Filter a local 1 GB audit log and parse one record in 5,000. Target: 300 MB/s.
+
+2. For comparison, run the same filter with `grep -F`, as pawl does on a host.
+
+3. Scan 50,000 and 100,000 live objects from a loopback TLS server in a separate process. Target: at
+most 200 MB, with no increase for twice as many objects.
 
     python bench/scan.py [--megabytes 1000] [--objects 50000] [--rolls 3]
 """
@@ -31,7 +32,7 @@ TOGETHER = 500
 
 
 def record(number: int, *, deprecated: bool) -> bytes:
-    """A record as a policy at level Metadata writes it (880 bytes)."""
+    """Return an 880-byte audit record at the Metadata level."""
     group, version, resource_ = (
         ("batch", "v1beta1", "cronjobs") if deprecated else ("coordination.k8s.io", "v1", "leases")
     )
@@ -113,8 +114,10 @@ def way_grep(path: str) -> dict[str, float]:
 
 
 def live_object(number: int) -> dict[str, object]:
-    """Metadata of an object as an API server sends it (about 3 kB), one in 20 applied by kubectl,
-    one in 500 last written at a version that goes away."""
+    """Return realistic object metadata (about 3 kB).
+
+    One object in 20 was applied with kubectl, and one in 500 was last written with a removed API.
+    """
     gone = number % 500 == 0
     fields: dict[str, object] = {f"f:field-{i}": {"f:value": {}, "f:other": {}} for i in range(60)}
     applied = {
@@ -182,7 +185,7 @@ WAYS: dict[str, Callable[..., dict[str, float]]] = {
 
 
 def rolls(count: int, *argv: str) -> list[dict[str, float]]:
-    """Each in a process of its own, so that its peak memory is its own."""
+    """Run each measurement in a separate process, so that peak memory is measured independently."""
     out = []
     for _ in range(count):
         run = [sys.executable, __file__, "--measure", *argv]
@@ -214,7 +217,7 @@ def routes(objects: int) -> dict[str, bytes]:
 
 
 def serve(directory: Path, objects: int, ready: multiprocessing.Queue[int]) -> None:
-    """The bodies live in this process alone: a child's peak memory starts at its parent's."""
+    """Build and serve the responses in this process, because children inherit peak memory usage."""
     bodies = routes(objects)
     ready.put(sum(map(len, bodies.values())))
     serve_bodies(directory, bodies, ready)

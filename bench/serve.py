@@ -1,9 +1,9 @@
-"""What the page of `pawl serve` costs with many clusters, beside what is wanted of it.
+"""Measure the web UI of `pawl serve` with many clusters, and compare the results with targets.
 
-tools/setup python python bench/serve.py [--clusters 1000] [--viewers 50]
+    tools/setup python python bench/serve.py [--clusters 1000] [--viewers 50]
 
-A process of its own serves clusters whose journals stand at any point. Five of them write an event
-a second while the viewers look.
+A separate process serves clusters in various run states. Five clusters each write one event per
+second while the viewers are connected.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ from support_fleet import Site, fleet_yaml
 AT_WORK = 5
 SECONDS = 20.0
 LATE = 5.0
-"""Seconds for which the last events are waited for."""
+"""Seconds to wait for the last events to arrive."""
 UNREAD = 'state="idle"'
 
 
 def say(what: str, value: float, unit: str, wanted: float | None = None) -> None:
-    """Print one figure, and what is wanted of it."""
+    """Print one metric and its target value."""
     print(f"{what:<42} {value:>8.3g} {unit:<3}" + (f" (wanted: {wanted:g})" if wanted else ""))
 
 
@@ -48,7 +48,7 @@ def used(pid: int) -> tuple[float, float]:
 
 
 async def look(url: str, heard: dict[str, float]) -> None:
-    """Follow the page as a browser does, and note when it first showed each word of the bench."""
+    """Stream the web UI's updates like a browser, and record when each test event first appears."""
     async with httpx2.AsyncClient(timeout=None) as client:
         while True:  # each stream ends after a while
             async with client.stream("GET", f"{url}/live/?seen=x") as stream:
@@ -58,7 +58,7 @@ async def look(url: str, heard: dict[str, float]) -> None:
 
 
 async def measure(url: str, pid: int, working: list[Site], viewers: int) -> None:
-    """Print the figures of the page."""
+    """Measure the web UI and print the results."""
     async with httpx2.AsyncClient(base_url=url, timeout=600.0) as client:
         began, slowest = time.monotonic(), 0.0
         while True:

@@ -1,7 +1,7 @@
-"""How long reading 20,000 pods takes, and what it costs in memory.
+"""Measure the time and memory needed to read 20,000 pods.
 
-A loopback server with TLS serves pages of 500 real-looking pods (about 6.7 kB each, 134 MB in
-all); each way runs in a process of its own, so that its peak memory is its own. Prints one table.
+A loopback TLS server returns pages of 500 realistic pods (about 6.7 kB each, 134 MB in total). Each
+method runs in a separate process, so that peak memory is measured independently.
 
     python bench/status.py [--pods 20000] [--rolls 3]
 """
@@ -122,7 +122,7 @@ def pod(number: int) -> dict[str, object]:
 
 
 def serve(directory: Path, pods: int, ready: multiprocessing.Queue[int]) -> None:
-    """Bodies are made before the clock starts."""
+    """Serve the pod list. The responses are built before the measurement starts."""
     bodies: dict[str, bytes] = {}
     for start in range(0, pods, PAGE):
         more = str(start + PAGE) if start + PAGE < pods else ""
@@ -141,8 +141,10 @@ def serve(directory: Path, pods: int, ready: multiprocessing.Queue[int]) -> None
 def serve_bodies(
     directory: Path, bodies: dict[str, bytes], ready: multiprocessing.Queue[int]
 ) -> None:
-    """HTTP/1.1 with keep-alive over TLS: a body by its path, or by "path#continue"; an empty list
-    for any other. Puts the port into `ready`."""
+    """Serve `bodies` over HTTPS with keep-alive, and put the port into `ready`.
+
+    Keys are a path or "path#continue". Other paths return an empty list.
+    """
     empty = b'{"kind":"List","apiVersion":"v1","metadata":{},"items":[]}'
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -184,7 +186,7 @@ def way_pawl(kubeconfig: Path, url: str) -> int:
 
 
 def way_plan(kubeconfig: Path, url: str) -> int:
-    """What `pawl plan` makes of the same list: an observation, add-ons and moves of pods."""
+    """Read the pods as `pawl plan` does, for the cluster state, add-ons and workload moves."""
     from pawl.adapters.kube import KubeClient, KubeReader
     from pawl.compat.adapters.inventory import workloads
     from pawl.workloads.gather import PARTS, Gatherer
@@ -224,7 +226,7 @@ WAYS = {"pawl": way_pawl, "plan": way_plan, "official": way_official}
 
 
 def measure(way: str, kubeconfig: Path, url: str) -> None:
-    """In a process of its own: prints seconds, peak megabytes and pods as JSON."""
+    """Run one method, and print its duration, peak memory in MB and pod count as JSON."""
     started = time.perf_counter()
     count = WAYS[way](kubeconfig, url)
     seconds = time.perf_counter() - started

@@ -1,16 +1,16 @@
-"""Take the nearest way back after each step that changes a cluster which kubeadm made.
+"""Test a rollback after each step that changes a kubeadm cluster.
 
     python bench/ways_back.py                          # 3 control planes, 2 workers: over an hour
     python bench/ways_back.py --control-planes 1
     python bench/ways_back.py --after 'swap-node'      # only after steps whose name matches
-    python bench/ways_back.py --config pawl.yaml       # in a lab that is up, from where it stands
+    python bench/ways_back.py --config pawl.yaml       # use an existing lab in its current state
 
-Needs root. A lab of Kubernetes 1.36.0 and etcd 3.6.8 goes to 1.37.0 and 3.7.0 under the prober. The
-run gets Ctrl-C when a step has changed what runs; `pawl rollback --yes` follows, and a new plan,
-which runs one such step further. A way back has worked if it ends with exit code 0, every machine
-runs what it ran before that part of the plan, and no node or API server is left out of use.
+Requires root. A lab is upgraded from Kubernetes 1.36.0 and etcd 3.6.8 to 1.37.0 and 3.7.0 with the
+prober running. After a step changes a running version, the script interrupts the run, runs `pawl
+rollback --yes`, and runs a new plan one step further. A rollback succeeds if it exits with 0,
+restores the earlier versions on every host, and leaves no node or API server out of service.
 
-Prints a row for each way back when it has ended. Exits with 1 if one did not work.
+Prints one row per rollback, and exits with 1 if a rollback failed.
 """
 
 from __future__ import annotations
@@ -42,19 +42,22 @@ from pawl.planning.etcd import coming_minor
 from pawl.report.report import Report
 
 SETTLES = 330.0
-"""Seconds until all runs again. A controller that has lost its Lease ends, and each time its
-kubelet waits twice as long before it starts it again, up to five minutes."""
+"""Seconds to wait for recovery. The kubelet's restart backoff can reach five minutes.
+
+The backoff applies to controllers, which exit when they lose their Lease.
+"""
 INTERRUPTED = 130
 HEAD = (
     *("after", "way back", "worked", "seconds"),
     *("writes lost", "API requests failed", "requests to `web` failed"),
 )
 Runs = dict[tuple[str, str], str]
-"""(component, machine) -> what it runs."""
+"""The running version or state, by (component, host)."""
 
 
 def runs(state: ClusterState) -> Runs:
-    """Return what runs where, and which nodes and API servers are in use."""
+    """Return the running version of each component, and which nodes and API servers are in
+    service."""
     etcd = coming_minor(state)
     return {
         **{("etcd", m.host): f"{m.version} in {etcd} as {m.member_id}" for m in state.members},
@@ -72,7 +75,7 @@ def runs(state: ClusterState) -> Runs:
 
 
 def seen(path: Path, wanted: Runs | None = None) -> Runs:
-    """Return what runs, as soon as all of it answers and is as wanted; else after `SETTLES`."""
+    """Return the running versions once they are complete and match `wanted`, or after `SETTLES`."""
 
     async def read() -> ClusterState:
         async with open_session(path) as session:
@@ -88,8 +91,11 @@ def seen(path: Path, wanted: Runs | None = None) -> Runs:
 
 
 def changes(plan: Plan) -> dict[str, str]:
-    """Return id -> name of each step that changes what runs. Names count where ids have a machine,
-    since the order of machines follows etcd's leader: "swap-etcd-member 3.7.0, 2"."""
+    """Return a name for each step that changes a running version, by step ID.
+
+    Names use a counter instead of a host ("swap-etcd-member 3.7.0, 2"), because the host order
+    depends on the etcd leader.
+    """
     counted: Counter[str] = Counter()
     names = {}
     for step in plan.steps:
@@ -113,7 +119,7 @@ def run_until(argv: list[str], step: str) -> None:
 
 
 def nearest(path: Path) -> Found:
-    """Return the way that `pawl rollback` takes now, and of which run."""
+    """Return the rollback path that `pawl rollback` would use now, and the run that it reverts."""
 
     async def find() -> Found:
         async with open_session(path) as session:
@@ -135,7 +141,8 @@ def noticed(*reports: Report) -> tuple[int, int, int]:
 
 
 def go_back(path: Path, name: str, found: Found, wanted: Runs) -> bool:
-    """Take the way, print its row, and return whether it led to what is wanted."""
+    """Roll back, print the result row, and return whether the cluster reached the expected
+    state."""
     argv = [*PAWL, "rollback", "--yes", "--config", str(path)]
     code = subprocess.run(argv, stdout=sys.stderr).returncode
     there, back, now = reported(path, found.run), reported(path), seen(path, wanted)
@@ -156,8 +163,10 @@ def row(*cells: object) -> None:
 
 
 def there_and_back(path: Path, after: re.Pattern[str]) -> bool:
-    """Upgrade the cluster, and go back once after each change whose name matches; return whether
-    each way back worked. The first that did not is the last."""
+    """Upgrade the cluster, rolling back once after each step that matches `after`.
+
+    Stops at the first failed rollback. Returns whether all rollbacks succeeded.
+    """
     row(*HEAD)
     row(*["---"] * len(HEAD))
     stood: dict[str, Runs] = {}

@@ -1,13 +1,13 @@
-"""How long it takes to plan the moves of a large cluster, and how much memory.
+"""Measure the time and memory needed to plan the workload moves of a large cluster.
 
-A cluster of 1,000 nodes and 30,000 pods in 2,000 workloads (Deployments, StatefulSets with volumes,
-Jobs, DaemonSets come on top), with budgets, Services that templates name, zones, anti-affinity and
-spread. Its objects are made as the API's JSON, page by page, and go the way of a real reading.
-Targets: planning at most 10 s, at most 500 MB of memory for all of it.
+The cluster has 1,000 nodes and 30,000 pods in 2,000 workloads (Deployments, StatefulSets with
+volumes and Jobs, plus DaemonSets), with PDBs, Service references, zones, anti-affinity and topology
+spread. The objects are generated as paginated API JSON and decoded by the real code. Targets: at
+most 10 s for planning and 500 MB of memory in total.
 
     python bench/workloads.py [NODES PODS]
 
-Each row is a process of its own; memory is its peak resident size.
+Each row is measured in a separate process, and memory is its peak resident set size.
 """
 
 from __future__ import annotations
@@ -32,7 +32,8 @@ def labels(app: str, pod_hash: str = "") -> dict[str, str]:
 
 
 def spec(i: int, app: str, provider: str) -> dict[str, Any]:
-    """A template of about the size of a real one, with its rules by the number of the workload."""
+    """Return a realistically sized pod spec whose scheduling constraints depend on the index
+    `i`."""
     made: dict[str, Any] = {
         "terminationGracePeriodSeconds": 30,
         "serviceAccountName": app,
@@ -76,7 +77,7 @@ def spec(i: int, app: str, provider: str) -> dict[str, Any]:
 
 
 class Made:
-    """The cluster: everything by a fixed seed, so that each row is the same work."""
+    """A cluster generated from a fixed seed, so that every measurement uses the same input."""
 
     def __init__(self, nodes: int, pods: int) -> None:
         self.nodes, self.rng = nodes, random.Random(1)
@@ -143,7 +144,7 @@ class Made:
                     yield {"metadata": meta, "data": {"app.ini": text}}
 
     def provider(self, i: int) -> str:
-        """A workload of the same namespace, at most a few steps down."""
+        """Return the name of the workload in the same namespace that workload `i` depends on."""
         return f"app-{i // 2 - (i // 2 - i) % 60}" if i >= 120 else "none"
 
     def _of(self, kind: str, i: int, size: int) -> Iterator[dict[str, Any]]:
